@@ -1,8 +1,11 @@
 //! Items that only the crates of this workspace need. They can change in any release.
 
 pub use crate::database::error::{StoreDiskError, is_of_disk};
+pub use crate::database::handle::take_failed_hook;
+pub use crate::database::hook_failures::FailedHook;
 pub use crate::database::progress::report_progress;
 pub use crate::database::reader::limit_of_rule;
+pub use crate::database::scratch::ScratchSpace;
 #[cfg(feature = "http")]
 pub use crate::http::{event_id::reprint_event_id, token::tokens_in};
 pub use crate::log::error::LOST_DATA_ADVICE;

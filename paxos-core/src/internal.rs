@@ -16,9 +16,10 @@ pub use crate::protocol::vote_fetch::VoteFetch;
 pub use crate::roles::acceptor::limit_votes;
 pub use crate::roles::assembly::RoleAssembly;
 pub use crate::roles::learner::{pass_logged, untrimmed_slots};
+pub use crate::service::command_basis::CommandBasis;
 pub use crate::service::drop_history::{DropHistory, DropRecord};
 pub use crate::service::replica::conversion::change_service;
-pub use crate::service::replica::cursor::LogClocks;
+pub use crate::service::replica::cursor::{LogClocks, service_version_at};
 pub use crate::service::replica::dropping::{
     CommandWatch, apply_watched, drop_history, drops_in_snapshot, plan_drops,
 };
@@ -26,6 +27,7 @@ pub use crate::service::replica::history_mark::HistoryMark;
 pub use crate::service::replica::old_readers::{
     ConvertedStart, convert_start, convert_value, original_snapshot, original_value,
 };
+pub use crate::service::replica::overdue::OverdueTimer;
 pub use crate::service::replica::streams::{
     SnapshotEncoder, SnapshotSource, read_snapshot, replace_state, write_state,
 };

@@ -9,10 +9,11 @@ use std::sync::Arc;
 use bytes::Bytes;
 use paxos_core::{Rejection, Replica, Slot, StateMachine};
 use serde::{Deserialize, Serialize};
-use tempfile::TempDir;
 
+use super::hook_failures::{FailedHook, HookFailures};
 use super::reader::DatabaseReader;
 use super::refusal::ServiceRefusal;
+use super::scratch::ScratchSpace;
 use super::state_machine::{DiskStateMachine, SyncCallback};
 
 /// Distinguishes [`StoredState`] from the snapshot of a service in memory.
@@ -39,7 +40,7 @@ pub(crate) struct View(Box<Export>);
 /// The database of a replica.
 ///
 /// A node gives it a folder in its data directory. Any other replica, such as one in a test, uses a
-/// temporary folder, and its snapshots contain all data.
+/// temporary folder or memory, and its snapshots contain all data.
 ///
 /// Invariant: after an error, no call reaches the database, so nothing is committed.
 pub struct Database {
@@ -50,14 +51,16 @@ pub struct Database {
     error: Option<io::Error>,
     has_failed: bool,
     refusal: Option<ServiceRefusal>,
+    pub(crate) hook_failures: HookFailures,
     typed: TypedCalls,
 }
 
-/// The functions that decode and encode the types of the service.
+/// The functions that need the types of the service.
 #[derive(Clone, Copy)]
 pub(super) struct TypedCalls {
     pub(super) reader: fn(&mut Database) -> Option<AnyReader>,
     pub(super) adds_data: fn(&[u8]) -> bool,
+    pub(super) open_scratch: fn(&mut ScratchSpace) -> io::Result<Opened>,
 }
 
 enum DatabasePlace {
@@ -66,7 +69,7 @@ enum DatabasePlace {
     /// `first_number` is the argument of an `on_restore` that has not reached the database yet.
     Node { first_number: Option<u64> },
     /// The number of commits is the applied position.
-    Temporary { folder: TempDir, commits: u64 },
+    Temporary { space: ScratchSpace, commits: u64 },
 }
 
 /// What a snapshot has in the place of the state machine.
@@ -92,8 +95,14 @@ pub(crate) trait AnyDatabase: Any + Send {
     fn hides_changes(&self) -> bool;
     fn is_outdated(&self) -> bool;
     fn spare_copies(&self) -> u64;
+    fn readable_data(&self) -> io::Result<Option<serde_json::Value>>;
     fn read_plain_file(&mut self, file: &Path, version: Option<u32>) -> io::Result<()>;
     fn write_plain_file(self: Box<Self>, file: &Path) -> io::Result<()>;
+}
+
+/// For tests: the first hook that has returned a refusal since the last call of this function.
+pub fn take_failed_hook<S: StateMachine>(replica: &mut Replica<S>) -> Option<FailedHook> {
+    Database::of(replica)?.hook_failures.take()
 }
 
 impl Opener {
@@ -128,9 +137,9 @@ impl Database {
     /// # Errors
     /// If it does not open, or does not return the applied position of its last commit.
     pub fn crash(&mut self) -> io::Result<()> {
-        let DatabasePlace::Temporary { folder, commits } = &self.place else { return Ok(()) };
+        let DatabasePlace::Temporary { space, commits } = &mut self.place else { return Ok(()) };
         self.open = None;
-        let (database, position) = self.opener.open(folder.path(), false)?;
+        let (database, position) = (self.typed.open_scratch)(space)?;
         self.open = Some(database);
         if position == (*commits > 0).then(|| commits.to_le_bytes().to_vec()) {
             Ok(())
@@ -147,18 +156,19 @@ impl Database {
         &mut self,
         version: u32,
     ) -> io::Result<impl FnOnce() -> io::Result<Vec<u8>> + use<>> {
-        self.usable()?;
-        let DatabasePlace::Temporary { commits, .. } = &mut self.place else {
-            return Err(io::Error::other("the database belongs to a node"));
-        };
-        *commits += 1;
-        let position = commits.to_le_bytes();
-        self.commit(&position)?;
+        self.commit_temporary()?;
         let view = self.view(version)?;
         Ok(|| {
             let mut export = Vec::new();
             view.export(&mut export).map(|()| export)
         })
+    }
+
+    /// For tests: commits a temporary database. Returns its keys or rows if it is a ready store.
+    #[doc(hidden)]
+    pub fn readable_data(&mut self) -> io::Result<Option<serde_json::Value>> {
+        self.commit_temporary()?;
+        self.usable()?.readable_data()
     }
 
     pub(super) fn new(opener: Opener, typed: TypedCalls) -> Self {
@@ -169,6 +179,7 @@ impl Database {
             error: None,
             has_failed: false,
             refusal: None,
+            hook_failures: HookFailures::default(),
             typed,
         }
     }
@@ -270,6 +281,20 @@ impl Database {
         }
     }
 
+    /// Like [`Database::call`], for a hook that passes its result to [`ServiceRefusal::logged`].
+    pub(super) fn hook<D: DiskStateMachine, T>(
+        &mut self,
+        name: &'static str,
+        call: impl FnOnce(&mut D) -> io::Result<T>,
+    ) -> Option<T> {
+        let (result, refusal) = ServiceRefusal::capture(name, || self.call(call));
+        match refusal {
+            Some(reason) => self.hook_failures.on_refusal(name, reason),
+            None => self.hook_failures.on_success(name),
+        }
+        result
+    }
+
     pub(crate) fn typed<D: DiskStateMachine>(&mut self) -> io::Result<&mut D> {
         let database: &mut dyn Any = self.usable()?;
         Ok(database.downcast_mut().expect("the opener belongs to the same service"))
@@ -315,15 +340,25 @@ impl Database {
 
     pub(crate) fn usable(&mut self) -> io::Result<&mut dyn AnyDatabase> {
         if let DatabasePlace::Nowhere = self.place {
-            let folder = tempfile::tempdir()?;
-            self.open = Some(self.opener.open(folder.path(), false)?.0);
-            self.place = DatabasePlace::Temporary { folder, commits: 0 };
+            let mut space = ScratchSpace::new();
+            self.open = Some((self.typed.open_scratch)(&mut space)?.0);
+            self.place = DatabasePlace::Temporary { space, commits: 0 };
         }
         match &mut self.open {
             _ if self.has_failed => Err(io::Error::other("an earlier call has failed")),
             Some(database) => Ok(&mut **database),
             None => Err(io::Error::other("the state is in the database of a node")),
         }
+    }
+
+    fn commit_temporary(&mut self) -> io::Result<()> {
+        self.usable()?;
+        let DatabasePlace::Temporary { commits, .. } = &mut self.place else {
+            return Err(io::Error::other("the database belongs to a node"));
+        };
+        *commits += 1;
+        let position = commits.to_le_bytes();
+        self.commit(&position)
     }
 
     fn fail(&mut self, error: io::Error) {
@@ -392,6 +427,10 @@ impl<D: DiskStateMachine> AnyDatabase for D {
 
     fn spare_copies(&self) -> u64 {
         D::SPARE_COPIES
+    }
+
+    fn readable_data(&self) -> io::Result<Option<serde_json::Value>> {
+        DiskStateMachine::readable_data(self)
     }
 
     fn read_plain_file(&mut self, file: &Path, version: Option<u32>) -> io::Result<()> {

@@ -7,11 +7,13 @@
 
 mod applied_position;
 pub(crate) mod error;
-mod handle;
+pub(crate) mod handle;
+pub(crate) mod hook_failures;
 mod on_disk;
 pub(crate) mod progress;
 pub(crate) mod reader;
 mod refusal;
+pub(crate) mod scratch;
 mod state_machine;
 
 pub(crate) use self::applied_position::{applied_position_of, head_of};

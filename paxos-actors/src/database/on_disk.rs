@@ -15,14 +15,15 @@ use paxos_core::{
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use super::handle::{AnyReader, Database, Opener, TypedCalls};
+use super::handle::{AnyReader, Database, Opened, Opener, TypedCalls};
 use super::reader::DatabaseReader;
+use super::scratch::ScratchSpace;
 use super::state_machine::DiskStateMachine;
 
 /// A [`DiskStateMachine`] as a [`StateMachine`], for nodes, clients, programs and the test kit:
 /// `Node::<OnDisk<Store>>`, `ClientOf::<OnDisk<Store>>`.
 ///
-/// Outside of a node, it uses the default configuration and a temporary folder, and panics if the
+/// Outside of a node, it uses the default configuration and temporary storage, and panics if the
 /// database fails. Another state machine cannot wrap it.
 pub struct OnDisk<D> {
     database: RefCell<Database>,
@@ -46,6 +47,10 @@ impl<D: DiskStateMachine> OnDisk<D> {
         self.database.get_mut().call(call)
     }
 
+    fn hook<T>(&self, name: &'static str, call: impl FnOnce(&mut D) -> io::Result<T>) -> Option<T> {
+        self.database.borrow_mut().hook(name, call)
+    }
+
     fn reader(database: &mut Database) -> Option<AnyReader> {
         let reader = database.typed::<D>().ok()?.reader()?;
         let has_rule = reader.has_rule;
@@ -62,6 +67,11 @@ impl<D: DiskStateMachine> OnDisk<D> {
 
     fn adds_data(command: &[u8]) -> bool {
         decode_request::<Self, D::Command>(command).is_ok_and(|command| D::adds_data(&command))
+    }
+
+    fn open_scratch(space: &mut ScratchSpace) -> io::Result<Opened> {
+        let (database, position) = D::open_scratch(space)?;
+        Ok((Box::new(database), position))
     }
 
     /// For the callers that cannot take a refusal.
@@ -133,19 +143,19 @@ impl<D: DiskStateMachine> StateMachine for OnDisk<D> {
     }
 
     fn next_deadline(&self) -> Option<Time> {
-        self.read(D::next_deadline)?
+        self.hook("next_deadline", |database| database.next_deadline())?
     }
 
     fn on_timer(&mut self, context: &mut Context<'_>) {
-        self.change(|database| database.on_timer(context));
+        self.hook("on_timer", |database| database.on_timer(context));
     }
 
     fn on_session_end(&mut self, context: &mut Context<'_>, session: SessionId) {
-        self.change(|database| database.on_session_end(context, session));
+        self.hook("on_session_end", |database| database.on_session_end(context, session));
     }
 
     fn on_leader_change(&mut self, context: &mut Context<'_>) {
-        self.change(|database| database.on_leader_change(context));
+        self.hook("on_leader_change", |database| database.on_leader_change(context));
     }
 
     fn on_upgrade(&mut self, context: &mut Context<'_>, to: u32) {
@@ -180,7 +190,11 @@ impl<D: DiskStateMachine> StateMachine for OnDisk<D> {
 
 impl<D: DiskStateMachine> Default for OnDisk<D> {
     fn default() -> Self {
-        let typed = TypedCalls { reader: Self::reader, adds_data: Self::adds_data };
+        let typed = TypedCalls {
+            reader: Self::reader,
+            adds_data: Self::adds_data,
+            open_scratch: Self::open_scratch,
+        };
         let database = Database::new(Opener::new::<D>(D::Config::default()), typed);
         OnDisk { database: RefCell::new(database), service: PhantomData }
     }

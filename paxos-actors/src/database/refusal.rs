@@ -1,5 +1,6 @@
 //! The refusal of a command or a query.
 
+use std::cell::RefCell;
 use std::error::Error;
 use std::{fmt, io};
 
@@ -18,6 +19,13 @@ pub struct ServiceRefusal(String);
 #[error("{0}")]
 struct WrappedRefusal(ServiceRefusal);
 
+thread_local! {
+    /// The hook that this thread runs for a replica, and its refusal. A store cannot return that
+    /// refusal, because an error of its hook stops the node.
+    static HOOK: RefCell<Option<(&'static str, Option<ServiceRefusal>)>> =
+        const { RefCell::new(None) };
+}
+
 impl ServiceRefusal {
     /// A refusal with this text, shortened to 1,000 characters.
     pub fn new(reason: impl fmt::Display) -> Self {
@@ -32,14 +40,32 @@ impl ServiceRefusal {
         ))
     }
 
-    /// The result of a hook. It has no client, so its refusal goes to the log.
+    /// The result of a hook. It has no client, so its refusal goes to the log. If `hook` is the
+    /// name of the calling method, such as `on_timer`, repeated refusals become a health finding.
     pub fn logged<T: Default>(hook: &str, result: Result<T, Self>) -> T {
-        result.inspect_err(|reason| tracing::warn!(%reason, "`{hook}` failed")).unwrap_or_default()
+        result.unwrap_or_else(|reason| {
+            HOOK.with_borrow_mut(|running| match running {
+                Some((name, refusal @ None)) if *name == hook => *refusal = Some(reason),
+                _ => reason.log(hook),
+            });
+            T::default()
+        })
     }
 
     /// The refusal that this error was made from, if any.
     pub fn within(error: &io::Error) -> Option<&Self> {
         Some(&error.get_ref()?.downcast_ref::<WrappedRefusal>()?.0)
+    }
+
+    /// Runs a hook, and returns the refusal that it passes to [`Self::logged`].
+    pub(super) fn capture<T>(hook: &'static str, run: impl FnOnce() -> T) -> (T, Option<Self>) {
+        let outer = HOOK.replace(Some((hook, None)));
+        let result = run();
+        (result, HOOK.replace(outer).and_then(|(_, refusal)| refusal))
+    }
+
+    pub(super) fn log(&self, hook: &str) {
+        tracing::warn!(reason = %self, "`{hook}` failed");
     }
 }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use paxos_core::{Ballot, ElectionPhase, LeaderChange, Manifest, Slot, Time};
-use paxos_net::CommandRate;
+use paxos_net::{CommandRate, HealthFinding};
 use tokio::time::Instant;
 
 use crate::runtime::catch_up::CatchUpMeter;
@@ -71,6 +71,7 @@ struct ApplyFigures {
     throughput: Throughput,
     sessions: usize,
     restores: u64,
+    hook_findings: Vec<HealthFinding>,
 }
 
 #[derive(Default)]
@@ -223,6 +224,14 @@ impl Gauges {
 
     pub(crate) fn set_sessions(&self, count: usize) {
         self.apply.lock().sessions = count;
+    }
+
+    pub(crate) fn set_hook_findings(&self, findings: Vec<HealthFinding>) {
+        self.apply.lock().hook_findings = findings;
+    }
+
+    pub(crate) fn hook_findings(&self) -> Vec<HealthFinding> {
+        self.apply.lock().hook_findings.clone()
     }
 
     /// A fetched snapshot has replaced the state.

@@ -26,7 +26,7 @@ const SYNC_HUNG_AFTER: Duration = Duration::from_secs(30);
 /// A call that still advances is reported after this time.
 const LONG_CALL_AFTER: Duration = Duration::from_secs(2);
 
-/// In an alarm, this precedes an error of the service, which can quote its state.
+/// In an alarm or a finding, this precedes an error of the service, which can quote its state.
 pub(crate) const SERVICE_REASON: &str = ". The reason: ";
 
 /// The details with the fields that [`HealthFinding::of_node`] reads.
@@ -59,6 +59,7 @@ pub(crate) fn details(router: &Router, service_version: u32) -> NodeDetails {
         None => details.findings.extend(lag(router)),
     }
     details.findings.extend(router.snapshots.finding().map(finding));
+    details.findings.extend(router.gauges.hook_findings());
     details
 }
 
@@ -76,9 +77,10 @@ pub(crate) fn restrict_to(identity: &str, details: &mut NodeDetails) {
             *name = format!("{role}/*");
         }
     }
-    for alarm in &mut details.alarms {
-        if let Some((general, _)) = alarm.split_once(SERVICE_REASON) {
-            *alarm = format!("{general}{SERVICE_REASON}only admins and the log of the node get it");
+    let of_findings = details.findings.iter_mut().map(|finding| &mut finding.text);
+    for text in details.alarms.iter_mut().chain(of_findings) {
+        if let Some((general, _)) = text.split_once(SERVICE_REASON) {
+            *text = format!("{general}{SERVICE_REASON}only admins and the log of the node get it");
         }
     }
 }

@@ -8,6 +8,7 @@ pub(crate) mod history_mark;
 mod keys;
 mod migrated;
 pub(crate) mod old_readers;
+pub(crate) mod overdue;
 mod persistence;
 mod recent_batches;
 mod snapshot;
@@ -30,6 +31,7 @@ use twox_hash::XxHash3_64;
 
 use self::dropping::CommandWatch;
 use self::old_readers::convert_value;
+use self::overdue::OverdueTimer;
 use self::recent_batches::RecentBatches;
 use self::snapshot::ReplicaExtension;
 use self::types::CompactData;
@@ -85,6 +87,7 @@ pub struct Replica<S> {
     planned_drops: BTreeSet<CommandPlace>,
     /// The deadline that was reported last; the outer `None`: none was reported yet.
     reported_deadline: Option<Option<Time>>,
+    overdue: Option<OverdueTimer>,
     compact: CompactData,
     /// The sum of the hashes of all replies and digests that this instance has computed.
     replies: ContentHash,
@@ -149,6 +152,7 @@ impl<S: StateMachine> Replica<S> {
             drops: DropHistory::default(),
             planned_drops: BTreeSet::new(),
             reported_deadline: None,
+            overdue: None,
             compact: CompactData::default(),
             replies: ContentHash::default(),
             replayed: Vec::new(),
@@ -207,19 +211,31 @@ impl<S: StateMachine> Replica<S> {
 
     /// The message that reports the next deadline to the proposer of this node. `None` if the
     /// deadline has not changed since the last report and has not passed. A driver calls this each
-    /// time that it has applied slots.
+    /// time that it has applied slots. A timer that is stuck gets only one batch per second.
     pub fn report_deadline(&mut self) -> Option<LocalMessage> {
-        self.report(self.next_deadline())
+        self.report(self.next_batch_at())
     }
 
     /// Like [`Replica::report_deadline`]. While the service has a timer, it also asks for a batch
     /// every second, so that a change of leader delays the timer by at most 1 s and the outage.
     pub fn report_deadline_or_tick(&mut self) -> Option<LocalMessage> {
+        let tick = self.machine.next_deadline().map(|_| self.next_tick());
+        self.report(self.next_batch_at().into_iter().chain(tick).min())
+    }
+
+    fn next_batch_at(&self) -> Option<Time> {
+        if OverdueTimer::of(self).is_some_and(|timer| timer.is_slowed()) {
+            self.own_deadlines().chain([self.next_tick()]).min()
+        } else {
+            self.next_deadline()
+        }
+    }
+
+    fn next_tick(&self) -> Time {
         // With whole seconds, the report changes once per second and not with every batch.
         let now = self.time().0;
         let tick = TICK.as_micros() as u64;
-        let tick = self.machine.next_deadline().map(|_| Time(now - now % tick).after(TICK));
-        self.report(self.next_deadline().into_iter().chain(tick).min())
+        Time(now - now % tick).after(TICK)
     }
 
     fn report(&mut self, deadline: Option<Time>) -> Option<LocalMessage> {
@@ -234,9 +250,12 @@ impl<S: StateMachine> Replica<S> {
     /// room, or the state machine has a deadline. If no batch is proposed by then, the leader must
     /// propose one without commands.
     pub fn next_deadline(&self) -> Option<Time> {
+        self.own_deadlines().chain(self.machine.next_deadline()).min()
+    }
+
+    fn own_deadlines(&self) -> impl Iterator<Item = Time> {
         let idle = self.configurations.at(self.next).sessions.idle;
-        let own = self.sessions.next_deadline(idle).into_iter().chain(self.keys.next_deadline());
-        own.chain(self.machine.next_deadline()).min()
+        self.sessions.next_deadline(idle).into_iter().chain(self.keys.next_deadline())
     }
 
     /// The number of open sessions.
@@ -506,13 +525,19 @@ impl<S: StateMachine> Replica<S> {
         for session in self.sessions.expire(now, idle) {
             self.machine.on_session_end(&mut context, session);
         }
+        let overdue = self.overdue.take();
         for _ in 0..TIMER_CALLS_MAX {
             let due = self.machine.next_deadline();
             if due.is_none_or(|due| due > now) {
                 break;
             }
+            let before = context.savepoint();
             self.machine.on_timer(&mut context);
-            if self.machine.next_deadline() <= due {
+            let next = self.machine.next_deadline();
+            if next <= due {
+                let has_effects = context.has_changed_since(before);
+                self.overdue =
+                    next.map(|next| OverdueTimer::after_call(overdue, next, now, has_effects));
                 break;
             }
         }

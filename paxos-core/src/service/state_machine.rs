@@ -220,7 +220,7 @@ pub trait StateMachine: Default + Serialize + DeserializeOwned + Send + 'static 
     /// Called when replicated time has reached [`next_deadline`](Self::next_deadline), before the
     /// commands of the batch that advanced the time. If the call moves the deadline forward and the
     /// new one has passed too, `on_timer` is called again. A deadline that stays in the past causes
-    /// one call per batch. Default: does nothing.
+    /// one call per batch, and after 10 s the finding `hook_fails`. Default: does nothing.
     #[allow(deprecated, reason = "a service may implement the old hook")]
     fn on_timer(&mut self, context: &mut Context<'_>) {
         self.wake(context);

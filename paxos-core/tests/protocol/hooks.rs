@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use paxos_core::service::batch::{Commands, Entry};
 use paxos_core::{
-    Applied, Ballot, Batch, Configurations, Context, ExtendedEntry, FrameworkVersion, Membership,
-    NodeId, Operation, Origin, Outcome, Position, Rejection, Replica, SessionId, SessionLimits,
-    Slot, StateMachine, Time, Value,
+    Applied, Ballot, Batch, Configurations, Context, ExtendedEntry, FrameworkVersion, LocalMessage,
+    Membership, NodeId, Operation, Origin, Outcome, Position, Rejection, Replica, SessionId,
+    SessionLimits, Slot, StateMachine, Time, Value,
 };
 use proptest::prelude::*;
 use serde::{Deserialize, Serialize};
@@ -196,6 +196,22 @@ fn a_deadline_that_stays_in_the_past_causes_one_timer_call_per_batch() {
     for stamp in [7, 7, 8] {
         assert_eq!(topics(&apply(&mut replica, &empty(1, stamp))), ["timer"]);
         assert_eq!(replica.next_deadline(), Some(Time(7)));
+    }
+}
+
+#[test]
+fn an_overdue_timer_that_publishes_keeps_its_pace_for_five_minutes() {
+    const SECOND: u64 = 1_000_000;
+    let membership = Membership::of_voters([(NodeId(1), "n1:1".to_owned())]).unwrap();
+    let sessions = SessionLimits { max: 3, idle: Duration::from_secs(3600) };
+    let mut replica = Replica::new(Configurations::genesis(Membership { sessions, ..membership }));
+    let hold = run(1, 1, &LockCommand::Hold(2));
+    let keep = run(1, 2, &LockCommand::KeepDeadline);
+    apply(&mut replica, &batch(1, 5, vec![Operation::Open, hold, keep]));
+    for (seconds, wanted) in [(1, 7), (300, 7), (301, 302 * SECOND), (302, 303 * SECOND)] {
+        assert_eq!(topics(&apply(&mut replica, &empty(1, seconds * SECOND))), ["timer"]);
+        let report = LocalMessage::ServiceDeadline { next: replica.next(), at: Some(Time(wanted)) };
+        assert_eq!(replica.report_deadline(), Some(report));
     }
 }
 

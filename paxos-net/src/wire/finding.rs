@@ -143,6 +143,8 @@ pub enum Symptom {
     CommandDropped,
     /// The replica may not run its next slot until it knows whether a command in it is dropped.
     AwaitsVerdict,
+    /// A hook of the service keeps failing, or its deadline stays in the past.
+    HookFails,
     /// A symptom of a later release.
     #[serde(other)]
     Other,
@@ -196,6 +198,7 @@ impl Symptom {
         Self::LongCall,
         Self::WrongDate,
         Self::AwaitsVerdict,
+        Self::HookFails,
     ];
 
     fn severity(self) -> Severity {
@@ -203,9 +206,8 @@ impl Symptom {
         match self {
             DiskSlow | SnapshotDamaged | Certificate | WrongDate | BackupGone | BackupLags
             | BackupFails | BackupClock | CommandDropped => Severity::Warning,
-            Refused | DiskShort | LinkDown | NoElection | Alarm | Changing | LongCall | Other => {
-                Severity::Fault
-            }
+            Refused | DiskShort | LinkDown | NoElection | Alarm | Changing | LongCall
+            | HookFails | Other => Severity::Fault,
             DiskStalled | DiskFull | Behind | Starting => Severity::Unreliable,
             Down | Forked | DiskHung | CutOff | NoLeader | Rejoining | FarBehind | FormerLife
             | AwaitsVerdict => Severity::Unready,

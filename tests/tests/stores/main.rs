@@ -3,10 +3,12 @@
 
 mod access;
 mod conversion;
+mod failing_hooks;
 #[path = "../processes/http_client.rs"]
 #[allow(dead_code, reason = "other tests use the rest")]
 mod http_client;
 mod keys;
+mod kit;
 mod long_calls;
 mod nodes;
 mod random_sql;

@@ -3,6 +3,7 @@
 
 mod drops;
 mod held;
+mod hook_findings;
 mod queries;
 mod topic_index;
 pub(crate) mod watches;
@@ -491,6 +492,8 @@ impl ApplyActor {
         // Ticks continue when a full disk has space again.
         self.guard(context, |actor, context| {
             actor.report_deadline();
+            let findings = hook_findings::of(&mut *actor.replica, actor.router.me);
+            actor.router.gauges.set_hook_findings(findings);
             actor.monitored(|actor| actor.serve_watchers(Watches::revoked))?;
             actor.maintain_store(context)
         });

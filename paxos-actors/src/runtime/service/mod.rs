@@ -11,7 +11,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use paxos_core::encoding::marks;
-use paxos_core::internal::{self, CommandPlace, DropHistory, SnapshotEncoder, SnapshotSource};
+use paxos_core::internal::{
+    self, CommandPlace, DropHistory, OverdueTimer, SnapshotEncoder, SnapshotSource,
+};
 use paxos_core::service::replica::service_of_snapshot;
 use paxos_core::service::values::decode_request;
 use paxos_core::upkeep::ReplicaSummary;
@@ -184,6 +186,7 @@ pub(crate) trait AnyReplica: Send {
     fn replayed(&self) -> &[usize];
     fn report_deadline_or_tick(&mut self) -> Option<LocalMessage>;
     fn report_deadline(&mut self) -> Option<LocalMessage>;
+    fn overdue_timer(&self) -> Option<OverdueTimer>;
     fn drop_history(&self) -> &DropHistory;
     fn plan_drops(&mut self, places: &[CommandPlace]);
     fn command_in(&self, value: &Value, index: u32) -> Option<LoggedCommand>;
@@ -280,6 +283,10 @@ impl<S: StateMachine> AnyReplica for Replica<S> {
 
     fn report_deadline(&mut self) -> Option<LocalMessage> {
         Replica::report_deadline(self)
+    }
+
+    fn overdue_timer(&self) -> Option<OverdueTimer> {
+        OverdueTimer::of(self)
     }
 
     fn drop_history(&self) -> &DropHistory {

@@ -52,6 +52,11 @@ impl LogClocks {
     }
 }
 
+/// The version of the service in the next slot of a cursor.
+pub fn service_version_at(cursor: &LogCursor) -> u32 {
+    cursor.configurations.at(cursor.next).service_version
+}
+
 impl LogCursor {
     /// The position at the end of a snapshot.
     ///

@@ -176,6 +176,7 @@ impl<S: StateMachine> Replica<S> {
             drops: snapshot.drops.into_owned(),
             planned_drops: BTreeSet::new(),
             reported_deadline: None,
+            overdue: None,
             compact: CompactData::default(),
             replies: ContentHash::default(),
             replayed: Vec::new(),

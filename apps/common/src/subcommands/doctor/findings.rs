@@ -85,7 +85,7 @@ impl From<&HealthFinding> for Problem {
             Certificate => Check::Certificate,
             WrongDate | BackupClock => Check::Clock,
             BackupGone | BackupLags | BackupFails => Check::Backup,
-            CommandDropped | AwaitsVerdict => Check::Service,
+            CommandDropped | AwaitsVerdict | HookFails => Check::Service,
             Starting => Check::Lease,
             _ => Check::Quorum,
         };
