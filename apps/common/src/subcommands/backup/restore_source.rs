@@ -6,6 +6,7 @@ use paxos_actors::StartError;
 use paxos_actors::internal::has_database;
 use paxos_actors::log::{LockError, OpenError};
 use paxos_actors::node::StoppedNode;
+use paxos_core::service::replica::service_of_snapshot;
 use paxos_core::{Slot, StateMachine};
 
 use super::archive::StoredBackup;
@@ -13,7 +14,7 @@ use super::files::CheckedBackup;
 use super::folder::BackupFolder;
 use super::moment::LogMoment;
 use super::place::BackupPlace;
-use super::rewind::state_at;
+use super::rewind::{check_version, state_at};
 use crate::cli::exit::{Exit, Fault};
 use crate::cli::output::Output;
 use crate::cli::progress::Progress;
@@ -78,6 +79,11 @@ impl RestoreSource {
                 Ok(CheckedBackup::of_snapshot(folder.label.cluster, &snapshot)?)
             }
             (Self::Backup(StoredBackup::Single(backup)), None) => {
+                if let Ok((service, version)) = service_of_snapshot(&backup.content.state)
+                    && service == S::NAME
+                {
+                    check_version::<S>(version)?;
+                }
                 backup.manifest.warning().inspect(|text| warn(text));
                 Ok(backup)
             }

@@ -4,8 +4,9 @@ use std::path::{Path, PathBuf};
 
 use paxos_actors::InitError;
 use paxos_actors::node::{LogReplay, LogReplayError};
-use paxos_core::StateMachine;
+use paxos_core::internal::service_version_at;
 use paxos_core::service::replica::{LogCursor, service_of_snapshot};
+use paxos_core::{StateMachine, newest_version};
 
 use super::dates::{DatePlace, SEE_RANGE};
 use super::folder::BackupFolder;
@@ -37,7 +38,9 @@ pub(super) fn state_at<S: StateMachine>(
     };
     let base = newest_base::<S>(folder, until, warn)?;
     // A bad file shows here, before an import that can take minutes.
-    let last = last_slot(folder, base.clone(), until, warn)?;
+    let end = end_of_replay(folder, base.clone(), until, warn)?;
+    check_version::<S>(service_version_at(&end))?;
+    let last = DatedSlot::of(&end).slot;
     let path = folder.base_path(base.next_slot());
     if DatedSlot::of(&base).slot == last {
         return Ok(path);
@@ -54,6 +57,12 @@ pub(super) fn state_at<S: StateMachine>(
         replay.apply(&value.ok_or_else(changed)?).map_err(failed)?;
     }
     Ok(replay.save(scratch).map_err(failed)?)
+}
+
+/// A replay or an import would report too new a version of the service as damage.
+pub(super) fn check_version<S: StateMachine>(version: u32) -> Result<(), InitError> {
+    let supports = newest_version::<S>();
+    if version > supports { Err(InitError::OldProgram { version, supports }) } else { Ok(()) }
 }
 
 /// The verdict that drops a command follows its slot, perhaps after `last` or in a gap of the log.
@@ -109,12 +118,12 @@ fn newest_base<S: StateMachine>(
     Err(error.unwrap_or(Fault::usage(text)).into())
 }
 
-fn last_slot(
+fn end_of_replay(
     folder: &BackupFolder,
     base: LogCursor,
     until: Option<u64>,
     warn: &dyn Fn(&str),
-) -> Result<u64, Fault> {
+) -> Result<LogCursor, Fault> {
     let mut walk = LogWalk::new(folder, base);
     let mut last = walk.position();
     while until != Some(last.slot) {
@@ -132,7 +141,7 @@ fn last_slot(
         }
         last = walk.position();
     }
-    Ok(last.slot)
+    Ok(walk.cursor)
 }
 
 fn warn_about_end(folder: &BackupFolder, last: &str, warn: &dyn Fn(&str)) {

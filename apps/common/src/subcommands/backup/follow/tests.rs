@@ -5,17 +5,20 @@ use std::collections::BTreeMap;
 use std::fs::{self, File};
 
 use jiff::Timestamp;
+use paxos_actors::InitError;
 use paxos_actors::log::{Directory, Snapshots};
 use paxos_core::service::replica::LogCursor;
 use paxos_core::{
     Announcer, Ballot, Configurations, Context, ExtendedEntry, FrameworkVersion, LocalMessage,
-    Membership, NodeId, Proposal, Random, Replica, StateMachine, Time, Value,
+    Membership, NodeId, Origin, Proposal, Random, Reconfigure, Replica, StateMachine, Time, Value,
 };
 use serde::{Deserialize, Serialize};
 use tempfile::TempDir;
 
 use super::*;
 use crate::subcommands::backup::dates::DatePlace;
+use crate::subcommands::backup::moment::LogMoment;
+use crate::subcommands::backup::rewind::state_at;
 use crate::subcommands::backup::slot_file::SlotReceipt;
 use crate::subcommands::backup::walk::LogWalk;
 
@@ -59,6 +62,7 @@ struct BackedUpCluster {
 impl BackedUpCluster {
     fn new() -> Self {
         let members = Membership::of_voters([(NodeId(1), "n1:1".to_owned())]).unwrap();
+        let members = members.with_service(NoState::NAME, NoState::VERSION);
         let now = 1_800_000_000;
         let mut cluster = BackedUpCluster {
             now,
@@ -323,4 +327,28 @@ fn a_base_after_a_gap_must_continue_the_log() {
         cluster.running = paused;
         assert_eq!(cluster.add_base().is_err(), has_forked);
     }
+}
+
+#[test]
+fn an_old_program_restores_a_log_only_up_to_the_upgrade_of_its_service() {
+    let mut cluster = BackedUpCluster::new();
+    let (base, membership) = cluster.replica.configurations().newest().clone();
+    let upgraded = cluster.replica.next().plus(membership.alpha);
+    cluster.choose(Proposal::Reconfigure(Box::new(Reconfigure {
+        base,
+        membership: membership.with_service(NoState::NAME, 2),
+        origin: Origin { node: NodeId(1), incarnation: 1, number: 1 },
+        by: Reconfigure::BY_CLUSTER.to_owned(),
+    })));
+    for slot in cluster.replica.next().0..upgraded.0 {
+        cluster.log.insert(Slot(slot), (cluster.now, Value::Noop));
+    }
+    cluster.store_log(None);
+
+    let folder = BackupFolder::open(cluster.folder.path()).unwrap();
+    let scratch = tempfile::tempdir().unwrap();
+    let restore = |until| state_at::<NoState>(&folder, until, scratch.path(), &|_| {});
+    let error = restore(None).unwrap_err().downcast::<InitError>().unwrap();
+    assert!(matches!(error, InitError::OldProgram { version: 2, supports: 1 }), "{error}");
+    restore(Some(LogMoment::Slot(upgraded.0 - 2))).unwrap();
 }
