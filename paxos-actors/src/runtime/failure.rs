@@ -139,7 +139,8 @@ impl Failure {
 fn remedy(is_state: bool) -> &'static str {
     if is_state {
         "It holds no votes. If the log is untouched, move the rest of this snapshot or of the \
-         folder `database` away, and start the node: it recovers, or says what it needs"
+         folder `database` away, and start the node. If it cannot recover, or more files are \
+         lost, use `serve --rejoin`"
     } else {
         "Put the original back, and start the node. A copy may lack votes: without the original, \
          use `serve --rejoin` or `members replace`. If too few disks are left for a quorum, use \

@@ -56,6 +56,7 @@ fn a_node_stops_if_one_file_is_deleted_or_overwritten() {
         file.write_all_at(&zeros, 0).unwrap();
         cluster.node(3).has_exited().then_some(())
     });
+    until("node 1 advises a rejoin", || cluster.node(1).stderr().find("`serve --rejoin`"));
     let snapshot = ".snap was deleted or moved while the node was running. It holds no votes";
     let segment = ".seg was deleted or moved while the node was running. Put the original back";
     assert_all_stop(cluster, [snapshot, segment, ".seg was overwritten"]);
