@@ -5,6 +5,8 @@ use std::io::{self, BufRead, Write};
 use std::ops::Bound;
 
 use fjall::Slice;
+use paxos_actors::Encoding;
+use serde_json::{Map, Value};
 
 use crate::layers::LayeredState;
 use crate::transaction::{KEY_MAX, VALUE_MAX};
@@ -22,6 +24,17 @@ impl KvView {
             }
         }
         Ok(())
+    }
+
+    /// Each key with its value, for a person.
+    pub(crate) fn to_json(&self) -> io::Result<Value> {
+        let entries = self.0.range((Bound::Unbounded, Bound::Unbounded));
+        let mut keys = Map::new();
+        for entry in entries.filter_map(Result::transpose) {
+            let (key, value) = entry?;
+            keys.insert(readable_text(&key), readable_value(&value));
+        }
+        Ok(keys.into())
     }
 }
 
@@ -46,4 +59,21 @@ pub(crate) fn read_entry(mut from: &mut dyn BufRead) -> io::Result<Option<(Slice
         }
     };
     Ok(Some((read(KEY_MAX)?, read(VALUE_MAX)?)))
+}
+
+/// Decodes a value of `put_as`, if it has a JSON form.
+fn readable_value(bytes: &[u8]) -> Value {
+    if Encoding::of(bytes) == Encoding::SelfDescribing
+        && let Ok(value) = Encoding::decode_known(bytes)
+    {
+        return value;
+    }
+    readable_text(bytes).into()
+}
+
+fn readable_text(bytes: &[u8]) -> String {
+    match std::str::from_utf8(bytes) {
+        Ok(text) if !text.contains(char::is_control) => text.to_owned(),
+        _ => bytes.escape_ascii().to_string(),
+    }
 }

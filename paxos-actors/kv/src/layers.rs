@@ -22,6 +22,13 @@ pub(crate) type KeyRange = (Bound<Slice>, Bound<Slice>);
 type Source<'a> = Peekable<Box<dyn Iterator<Item = io::Result<(Slice, Option<Slice>)>> + 'a>>;
 
 /// What lies below the newest changes.
+#[derive(Clone)]
+pub(crate) enum OlderEntries {
+    OnDisk(Arc<Layers>),
+    InMemory(Changes),
+}
+
+/// One state of the tree on the disk.
 pub(crate) struct Layers {
     /// Changes on their way to the tree, oldest first.
     pub(crate) frozen: Vec<Changes>,
@@ -33,7 +40,7 @@ pub(crate) struct Layers {
 #[derive(Clone)]
 pub(crate) struct LayeredState {
     pub(crate) changes: Changes,
-    pub(crate) below: Arc<Layers>,
+    pub(crate) below: OlderEntries,
 }
 
 /// The entries of the tree, in the order of their keys.
@@ -51,7 +58,8 @@ impl LayeredState {
         if let Some(value) = self.in_memory().find_map(|changes| changes.get(key)) {
             return Ok(value.clone());
         }
-        let Layers { snapshot, keyspace, .. } = &*self.below;
+        let OlderEntries::OnDisk(layers) = &self.below else { return Ok(None) };
+        let Layers { snapshot, keyspace, .. } = &**layers;
         let stored = stored_key(key);
         let value = snapshot.get(keyspace, &stored).map_err(failed)?;
         value.map(|value| Ok(entry_of(&stored, value)?.1)).transpose()
@@ -69,16 +77,22 @@ impl LayeredState {
                 let entries = changes.range(range.clone());
                 sources.push(source(entries.map(|(key, value)| Ok((key.clone(), value.clone())))));
             }
-            let entries =
-                TreeEntries { layers: &self.below, range, stored: None, sorted: BTreeMap::new() };
-            sources.push(source(entries.map(|entry| entry.map(|(key, value)| (key, Some(value))))));
+            if let OlderEntries::OnDisk(layers) = &self.below {
+                let entries = TreeEntries { layers, range, stored: None, sorted: BTreeMap::new() };
+                let entries = entries.map(|entry| entry.map(|(key, value)| (key, Some(value))));
+                sources.push(source(entries));
+            }
         }
         std::iter::from_fn(move || next_of(&mut sources))
     }
 
     /// Newest first.
     fn in_memory(&self) -> impl Iterator<Item = &Changes> {
-        [&self.changes].into_iter().chain(self.below.frozen.iter().rev())
+        let older = match &self.below {
+            OlderEntries::OnDisk(layers) => layers.frozen.as_slice(),
+            OlderEntries::InMemory(entries) => std::slice::from_ref(entries),
+        };
+        [&self.changes].into_iter().chain(older.iter().rev())
     }
 }
 

@@ -41,6 +41,7 @@ mod export;
 mod files;
 mod interruption;
 mod layers;
+mod memory_tree;
 mod pacing;
 mod reader;
 mod service;

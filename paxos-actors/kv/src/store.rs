@@ -3,12 +3,13 @@
 use std::io::{self, BufRead, Write};
 use std::marker::PhantomData;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use fjall::Slice;
 use parking_lot::Mutex;
 use paxos_actors::database::{DatabaseReader, QueryContext, QueryLimits, SyncCallback};
-use paxos_actors::internal::limit_of_rule;
+use paxos_actors::internal::{ScratchSpace, limit_of_rule};
 use paxos_actors::service::{SessionId, Slot};
 use paxos_actors::{
     Access, AccessContext, Context, DiskStateMachine, Encoding, ServiceRefusal, Time,
@@ -17,10 +18,11 @@ use paxos_actors::{
 use crate::export::{KvView, read_entry};
 use crate::files::ChangeBatch;
 use crate::layers::{Changes, LayeredState};
+use crate::memory_tree::MemoryTree;
 use crate::reader::KvReader;
 use crate::service::KvService;
 use crate::transaction::{KeyWrite, KvTransaction};
-use crate::tree::Tree;
+use crate::tree::{AnyTree, Tree};
 
 /// The folder of the tree within that of the database.
 const TREE: &str = "keys";
@@ -49,7 +51,7 @@ pub struct KvStore<S> {
     /// Whether a rewrite of the tree could free space.
     has_garbage: bool,
     queries: QueryLimits,
-    tree: Tree,
+    tree: Arc<dyn AnyTree>,
     service: PhantomData<fn() -> S>,
 }
 
@@ -102,6 +104,21 @@ impl<S: KvService> KvStore<S> {
             self.freeze_if_large()?;
         }
         Ok(())
+    }
+
+    fn new(config: &KvConfig, tree: Arc<dyn AnyTree>) -> Self {
+        KvStore {
+            changes: Changes::new(),
+            bytes: 0,
+            deletions: 0,
+            first_deletion: None,
+            first_unseen: Mutex::default(),
+            applied_position: None,
+            has_garbage: true,
+            queries: config.queries,
+            tree,
+            service: PhantomData,
+        }
     }
 
     fn state(&self) -> LayeredState {
@@ -225,19 +242,13 @@ impl<S: KvService> DiskStateMachine for KvStore<S> {
 
     fn open(config: &KvConfig, folder: &Path) -> io::Result<(Self, Option<Vec<u8>>)> {
         let (tree, applied_position) = Tree::open(&folder.join(TREE), config.cache_bytes)?;
-        let store = KvStore {
-            changes: Changes::new(),
-            bytes: 0,
-            deletions: 0,
-            first_deletion: None,
-            first_unseen: Mutex::default(),
-            applied_position: None,
-            has_garbage: true,
-            queries: config.queries,
-            tree,
-            service: PhantomData,
-        };
-        Ok((store, applied_position))
+        Ok((Self::new(config, Arc::new(tree)), applied_position))
+    }
+
+    fn open_scratch(space: &mut ScratchSpace) -> io::Result<(Self, Option<Vec<u8>>)> {
+        let tree = space.memory::<MemoryTree>();
+        let applied_position = tree.applied_position();
+        Ok((Self::new(&KvConfig::default(), tree), applied_position))
     }
 
     fn apply(&mut self, context: &mut Context<'_>, command: S::Command) -> io::Result<S::Reply> {
@@ -329,6 +340,10 @@ impl<S: KvService> DiskStateMachine for KvStore<S> {
 
     fn export(view: KvView, _version: u32, to: &mut dyn Write) -> io::Result<()> {
         view.export(to)
+    }
+
+    fn readable_data(&self) -> io::Result<Option<serde_json::Value>> {
+        self.view()?.to_json().map(Some)
     }
 
     fn import(&mut self, _version: u32, from: &mut dyn BufRead) -> io::Result<()> {

@@ -13,7 +13,7 @@ use paxos_actors::database::SyncCallback;
 
 use crate::deleted_bytes::{DeletedBytes, NOTABLE_BYTES, deleted_by};
 use crate::files::{ChangeBatch, TreeFiles, TreeShape};
-use crate::layers::{Changes, Layers, failed};
+use crate::layers::{Changes, Layers, OlderEntries, failed};
 use crate::stored_keys::APPLIED_POSITION;
 use crate::system;
 
@@ -34,6 +34,40 @@ const REWRITE_PAUSE: u32 = 4;
 
 /// How often the threads look for space, and for files that no reader needs any more.
 const RETRY: Duration = Duration::from_secs(1);
+
+/// Stores the batches: on the disk for a node, and in memory for the test kit.
+pub(crate) trait AnyTree: Send + Sync {
+    /// All batches so far, over the tree.
+    fn layers(&self) -> OlderEntries;
+
+    /// Adds a batch. It waits only if the disk cannot keep up.
+    fn add(&self, batch: ChangeBatch) -> io::Result<()>;
+
+    /// Calls `done` once all batches so far are durable.
+    fn when_durable(&self, done: SyncCallback);
+
+    /// Waits until all batches are durable. Fails if the disk is full.
+    fn await_durable(&self) -> io::Result<()>;
+
+    /// Fails if a thread has failed.
+    fn check(&self) -> io::Result<()>;
+
+    /// The size of the tables and the batches.
+    fn bytes(&self) -> u64;
+
+    /// Whether to write a table only to free the space of this many deletions. Such tables must
+    /// not pile up while no compaction has room.
+    fn takes_deletions(&self, count: u64) -> bool;
+
+    /// Finds out in the background whether a batch of these changes would free space.
+    fn preview(&self, changes: Changes);
+
+    /// The result of the last [`AnyTree::preview`].
+    fn wants_batch(&self) -> bool;
+
+    /// Asks for a rewrite of the tree, which frees the space of deleted and replaced values.
+    fn request_rewrite(&self);
+}
 
 /// An LSM tree with its threads. A drop loses the changes that they have not written, and the work
 /// of a running compaction.
@@ -99,78 +133,6 @@ impl Tree {
         Ok((tree, applied_position.map(|bytes| bytes.to_vec())))
     }
 
-    /// All batches so far, over the tree.
-    pub(crate) fn layers(&self) -> Arc<Layers> {
-        self.shared.work.lock().layers.clone()
-    }
-
-    /// Adds a batch. It waits only if the disk cannot keep up.
-    pub(crate) fn add(&self, batch: ChangeBatch) -> io::Result<()> {
-        let mut work = self.shared.wait_for_batches(FROZEN_MAX - 1)?;
-        work.preview = None;
-        work.wants_batch = false;
-        work.batches.push_back((batch, Vec::new()));
-        self.shared.publish(&mut work);
-        Ok(())
-    }
-
-    /// Calls `done` once all batches so far are durable.
-    pub(crate) fn when_durable(&self, done: SyncCallback) {
-        let mut work = self.shared.work.lock();
-        let checked = work.check();
-        match work.batches.back_mut() {
-            Some((_, waiting)) if checked.is_ok() => waiting.push(done),
-            _ => MutexGuard::unlocked(&mut work, || done(checked)),
-        }
-    }
-
-    /// Waits until all batches are durable. Fails if the disk is full.
-    pub(crate) fn await_durable(&self) -> io::Result<()> {
-        if self.shared.wait_for_batches(0)?.batches.is_empty() {
-            Ok(())
-        } else {
-            Err(ErrorKind::StorageFull.into())
-        }
-    }
-
-    /// Fails if a thread has failed.
-    pub(crate) fn check(&self) -> io::Result<()> {
-        self.shared.work.lock().check()
-    }
-
-    /// The size of the tables and the batches.
-    pub(crate) fn bytes(&self) -> u64 {
-        let work = self.shared.work.lock();
-        work.shape.bytes + work.batches.iter().map(|(batch, _)| batch.bytes as u64).sum::<u64>()
-    }
-
-    /// Whether to write a table only to free the space of this many deletions. Such tables must
-    /// not pile up while no compaction has room.
-    pub(crate) fn takes_deletions(&self, count: u64) -> bool {
-        let (shape, is_idle) = {
-            let work = self.shared.work.lock();
-            (work.shape, work.batches.is_empty())
-        };
-        is_idle && (shape.runs < USUAL_RUNS || self.shared.files.can_rewrite(&shape, count))
-    }
-
-    /// Finds out in the background whether a batch of these changes would free space.
-    pub(crate) fn preview(&self, changes: Changes) {
-        self.shared.work.lock().preview = Some(changes);
-        self.shared.changed.notify_all();
-    }
-
-    /// The result of the last [`Tree::preview`].
-    pub(crate) fn wants_batch(&self) -> bool {
-        self.shared.work.lock().wants_batch
-    }
-
-    /// Asks for a rewrite of the tree, which frees the space of deleted and replaced values.
-    pub(crate) fn request_rewrite(&self) {
-        self.shared.work.lock().wants_rewrite = true;
-        self.shared.changed.notify_all();
-    }
-
     fn spawn(&mut self, name: &str, run: fn(&SharedTree) -> io::Result<()>) -> io::Result<()> {
         let shared = self.shared.clone();
         let run = move || {
@@ -179,6 +141,69 @@ impl Tree {
         };
         self.threads.push(thread::Builder::new().name(name.to_owned()).spawn(run)?);
         Ok(())
+    }
+}
+
+impl AnyTree for Tree {
+    fn layers(&self) -> OlderEntries {
+        OlderEntries::OnDisk(self.shared.work.lock().layers.clone())
+    }
+
+    fn add(&self, batch: ChangeBatch) -> io::Result<()> {
+        let mut work = self.shared.wait_for_batches(FROZEN_MAX - 1)?;
+        work.preview = None;
+        work.wants_batch = false;
+        work.batches.push_back((batch, Vec::new()));
+        self.shared.publish(&mut work);
+        Ok(())
+    }
+
+    fn when_durable(&self, done: SyncCallback) {
+        let mut work = self.shared.work.lock();
+        let checked = work.check();
+        match work.batches.back_mut() {
+            Some((_, waiting)) if checked.is_ok() => waiting.push(done),
+            _ => MutexGuard::unlocked(&mut work, || done(checked)),
+        }
+    }
+
+    fn await_durable(&self) -> io::Result<()> {
+        if self.shared.wait_for_batches(0)?.batches.is_empty() {
+            Ok(())
+        } else {
+            Err(ErrorKind::StorageFull.into())
+        }
+    }
+
+    fn check(&self) -> io::Result<()> {
+        self.shared.work.lock().check()
+    }
+
+    fn bytes(&self) -> u64 {
+        let work = self.shared.work.lock();
+        work.shape.bytes + work.batches.iter().map(|(batch, _)| batch.bytes as u64).sum::<u64>()
+    }
+
+    fn takes_deletions(&self, count: u64) -> bool {
+        let (shape, is_idle) = {
+            let work = self.shared.work.lock();
+            (work.shape, work.batches.is_empty())
+        };
+        is_idle && (shape.runs < USUAL_RUNS || self.shared.files.can_rewrite(&shape, count))
+    }
+
+    fn preview(&self, changes: Changes) {
+        self.shared.work.lock().preview = Some(changes);
+        self.shared.changed.notify_all();
+    }
+
+    fn wants_batch(&self) -> bool {
+        self.shared.work.lock().wants_batch
+    }
+
+    fn request_rewrite(&self) {
+        self.shared.work.lock().wants_rewrite = true;
+        self.shared.changed.notify_all();
     }
 }
 

@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use paxos_actors::database::SyncCallback;
 use rusqlite::{Connection, ErrorCode};
 
-use crate::connection::GuardedConnection;
+use crate::connection::{GuardedConnection, SyncMode};
 use crate::errors::failed;
 use crate::logged_commit::{FRAME_BYTES, HEADER_BYTES, LoggedCommit};
 
@@ -49,6 +49,7 @@ pub(crate) struct Checkpointer {
 
 struct SharedLog {
     path: PathBuf,
+    syncs: SyncMode,
     connection: Mutex<GuardedConnection>,
     /// How many pages of the log are in the database.
     copied: AtomicU32,
@@ -64,7 +65,7 @@ enum LogJob {
 
 impl Checkpointer {
     /// Takes over the checkpoints of the writer, and syncs what an earlier process has left.
-    pub(crate) fn start(file: &Path, writer: &mut Connection) -> io::Result<Self> {
+    pub(crate) fn start(file: &Path, writer: &mut Connection, syncs: SyncMode) -> io::Result<Self> {
         let pages = Arc::new(AtomicU32::new(0));
         let size = pages.clone();
         let on_commit = move |_: &mut _, pages: i32| {
@@ -76,11 +77,12 @@ impl Checkpointer {
         let usual =
             (disk.f_blocks.saturating_mul(disk.f_frsize) >> 17).clamp(64, USUAL_PAGES) as u32;
         writer.pragma_update(None, "journal_size_limit", usual << 12).map_err(failed)?;
-        let connection = GuardedConnection::open(file)?;
+        let connection = GuardedConnection::open_for_writes(file, syncs)?;
         connection.raw.busy_timeout(READER_WAIT).map_err(failed)?;
         let (copied, is_copying, fault, crowded_commits) = Default::default();
         let path = log_of(file);
-        let shared = SharedLog { path, connection: connection.into(), copied, is_copying, fault };
+        let shared =
+            SharedLog { path, syncs, connection: connection.into(), copied, is_copying, fault };
         shared.sync()?;
         let shared = Arc::new(shared);
         let (jobs, queue) = mpsc::channel();
@@ -237,7 +239,9 @@ impl SharedLog {
     /// SQLite syncs the database before it overwrites the log. It holds no lock on the file of the
     /// log, so closing that here is harmless.
     fn sync(&self) -> io::Result<()> {
-        if let Err(error) = File::open(&self.path).and_then(|log| log.sync_all()) {
+        if self.syncs == SyncMode::Durable
+            && let Err(error) = File::open(&self.path).and_then(|log| log.sync_all())
+        {
             self.fault.lock().get_or_insert(error.to_string());
         }
         self.check()
@@ -257,12 +261,29 @@ mod tests {
     use crate::query_budget::QueryBudget;
 
     #[test]
+    fn only_a_scratch_database_skips_the_syncs_of_its_log() {
+        for (syncs, level) in [(SyncMode::Durable, 2), (SyncMode::Scratch, 0)] {
+            let folder = tempfile::tempdir().unwrap();
+            let file = folder.path().join("data.sqlite");
+            let mut writer = GuardedConnection::open(&file).unwrap().raw;
+            writer.execute_batch("PRAGMA journal_mode = WAL; CREATE TABLE t (x)").unwrap();
+            let checkpointer = Checkpointer::start(&file, &mut writer, syncs).unwrap();
+            let copier = checkpointer.shared.connection.lock();
+            let found = copier.raw.query_row("PRAGMA synchronous", [], |row| row.get::<_, u8>(0));
+            assert_eq!(found.unwrap(), level);
+            // A real sync needs the file.
+            std::fs::remove_file(log_of(&file)).unwrap();
+            assert_eq!(checkpointer.sync().is_err(), syncs == SyncMode::Durable);
+        }
+    }
+
+    #[test]
     fn a_crowded_log_ends_only_the_long_queries_of_its_time() {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("data.sqlite");
         let [mut writer, reader] = [(); 2].map(|()| GuardedConnection::open(&file).unwrap().raw);
         writer.execute_batch("PRAGMA journal_mode = WAL; CREATE TABLE t (x)").unwrap();
-        let mut checkpointer = Checkpointer::start(&file, &mut writer).unwrap();
+        let mut checkpointer = Checkpointer::start(&file, &mut writer, SyncMode::Durable).unwrap();
         checkpointer.usual = 64;
         let commits = checkpointer.crowded_commits.clone();
         let mut write = |bytes: u32| {

@@ -61,6 +61,14 @@ pub(crate) trait ResultSink {
     fn row(&mut self, row: &Row<'_>) -> Result<bool>;
 }
 
+/// Whether a database must survive a loss of power.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum SyncMode {
+    Durable,
+    /// Only for a database in a `ScratchSpace`.
+    Scratch,
+}
+
 pub(crate) struct GuardedConnection {
     pub(crate) raw: Connection,
     pub(crate) guard: SharedGuard,
@@ -70,6 +78,16 @@ pub(crate) struct GuardedConnection {
     cached: RefCell<BTreeSet<String>>,
     /// Passes the work of functions to the guard.
     meter: WorkMeter,
+}
+
+impl SyncMode {
+    /// The value of `PRAGMA synchronous` for a connection that commits.
+    pub(crate) fn level(self) -> &'static str {
+        match self {
+            SyncMode::Durable => "NORMAL",
+            SyncMode::Scratch => "OFF",
+        }
+    }
 }
 
 impl GuardedConnection {
@@ -87,6 +105,15 @@ impl GuardedConnection {
             meter: Arc::new(move |charge| payer.lock().pay(charge)),
         };
         connection.configure().map_err(failed)?;
+        Ok(connection)
+    }
+
+    /// Opens a connection that writes the file. A durable one has SQLite's default, `FULL`.
+    pub(crate) fn open_for_writes(file: &Path, syncs: SyncMode) -> io::Result<Self> {
+        let connection = Self::open(file)?;
+        if syncs == SyncMode::Scratch {
+            connection.raw.execute_batch("PRAGMA synchronous = OFF").map_err(failed)?;
+        }
         Ok(connection)
     }
 

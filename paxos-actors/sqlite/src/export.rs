@@ -12,15 +12,16 @@ use std::path::Path;
 use std::sync::Arc;
 
 use rusqlite::types::ValueRef;
-use rusqlite::{Connection, params_from_iter};
+use rusqlite::{Connection, Row, params_from_iter};
+use serde_json::{Map, Value};
 
 use crate::authorizer::RESERVED;
-use crate::connection::GuardedConnection;
+use crate::connection::{GuardedConnection, SyncMode};
 use crate::errors::failed;
 use crate::loader::{RowLoader, WRITE_OBJECT};
 use crate::position::CommitPosition;
 use crate::rows::{next_row, read_row, write_row};
-use crate::schema::{Schema, TableKey};
+use crate::schema::{Schema, TableKey, all};
 use crate::values::{StoredValue, values_of};
 
 const FORMAT: i64 = 1;
@@ -60,15 +61,34 @@ impl SqlView {
         }
         Ok(())
     }
+
+    /// Each table with its rows, for a person. It omits the inner tables of SQLite.
+    pub(crate) fn to_json(&self) -> rusqlite::Result<Value> {
+        let raw = &self.connection.raw;
+        let schema = Schema::load(raw)?;
+        let mut tables = Map::new();
+        for (name, table) in &schema.tables {
+            // A full-text table has its rows in the inner table with this ending.
+            if !schema.is_inner(name) || name.ends_with("_content") {
+                let rows = all(raw, &table.select_all(), |row| Ok(readable_row(row)))?;
+                tables.insert(name.clone(), rows.into());
+            }
+        }
+        Ok(tables.into())
+    }
 }
 
 /// Reads an export into a new database, and commits it. Returns the version and the engine.
-pub(crate) fn import(file: &Path, from: &mut dyn BufRead) -> io::Result<(u32, i32)> {
+pub(crate) fn import(
+    file: &Path,
+    syncs: SyncMode,
+    from: &mut dyn BufRead,
+) -> io::Result<(u32, i32)> {
     use StoredValue::Integer;
     let [Integer(FORMAT), Integer(engine), Integer(version)] = read_row(from)?[..] else {
         return Err(io::Error::other("this is no export of SQLite that this program can read"));
     };
-    let loader = RowLoader::open(file)?;
+    let loader = RowLoader::open(file, syncs)?;
     let mut objects = Vec::new();
     while let Some(row) = next_row(from)? {
         objects.push(row);
@@ -123,4 +143,15 @@ fn each_row(
         write_row(to, &values)?;
     }
     write_row(to, &[])
+}
+
+fn readable_row(row: &Row<'_>) -> Value {
+    let values = values_of(row).map(|value| match value {
+        ValueRef::Null => Value::Null,
+        ValueRef::Integer(number) => number.into(),
+        ValueRef::Real(number) => number.into(),
+        ValueRef::Text(bytes) => String::from_utf8_lossy(bytes).into(),
+        ValueRef::Blob(bytes) => bytes.escape_ascii().to_string().into(),
+    });
+    row.as_ref().column_names().zip(values).collect()
 }

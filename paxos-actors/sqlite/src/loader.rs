@@ -11,7 +11,7 @@ use rusqlite::config::DbConfig;
 use rusqlite::types::ValueRef;
 use rusqlite::{Connection, Result, Row, params_from_iter};
 
-use crate::connection::{GuardedConnection, LIMITS, STACK_BYTES};
+use crate::connection::{GuardedConnection, LIMITS, STACK_BYTES, SyncMode};
 use crate::errors::failed;
 use crate::ffi::LongWork;
 use crate::schema::{PLAIN, STORED, Schema, StoredTable, TableKey, affinity_of, all, quoted};
@@ -37,13 +37,13 @@ pub(crate) struct RowLoader {
 
 impl RowLoader {
     /// Opens a connection without triggers, checks and the limits of commands.
-    pub(crate) fn open(file: &Path) -> io::Result<Self> {
+    pub(crate) fn open(file: &Path, syncs: SyncMode) -> io::Result<Self> {
         let connection = GuardedConnection::open(file)?;
         let disk = rustix::fs::statvfs(file)?;
         let disk_bytes = disk.f_blocks.saturating_mul(disk.f_frsize);
         let commit_bytes = (disk_bytes / 64).clamp(COMMIT_BYTES_MIN, COMMIT_BYTES_MAX) as usize;
         let loader = RowLoader { connection, commit_bytes, _work: LongWork::on(file) };
-        loader.configure().map_err(failed)?;
+        loader.configure(syncs).map_err(failed)?;
         Ok(loader)
     }
 
@@ -72,7 +72,7 @@ impl RowLoader {
         })
     }
 
-    fn configure(&self) -> Result<()> {
+    fn configure(&self, syncs: SyncMode) -> Result<()> {
         let raw = self.connection();
         raw.set_db_config(DbConfig::SQLITE_DBCONFIG_DEFENSIVE, false)?;
         raw.set_db_config(DbConfig::SQLITE_DBCONFIG_ENABLE_FKEY, false)?;
@@ -82,10 +82,11 @@ impl RowLoader {
         }
         // A checkpoint follows each commit with a quarter of those bytes, in pages of 4 KiB.
         raw.pragma_update(None, "wal_autocheckpoint", (self.commit_bytes / 4 / 4096) as u32)?;
-        raw.execute_batch(
-            "PRAGMA synchronous = NORMAL; PRAGMA cache_size = -16384; \
+        raw.execute_batch(&format!(
+            "PRAGMA synchronous = {}; PRAGMA cache_size = -16384; \
              PRAGMA ignore_check_constraints = ON",
-        )
+            syncs.level()
+        ))
     }
 
     fn relax_schema(&self, schema: &Schema) -> Result<()> {

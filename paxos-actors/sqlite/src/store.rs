@@ -8,13 +8,15 @@ use std::path::Path;
 use std::sync::Arc;
 
 use paxos_actors::database::{DatabaseReader, QueryContext, QueryLimits, SyncCallback};
-use paxos_actors::internal::limit_of_rule;
+use paxos_actors::internal::{ScratchSpace, limit_of_rule};
 use paxos_actors::service::{SessionId, Slot};
 use paxos_actors::{
     Access, AccessContext, Context, DiskStateMachine, Encoding, ServiceRefusal, Time,
 };
 
 use crate::checkpoints::Checkpointer;
+use crate::connection::SyncMode;
+use crate::errors::failed;
 use crate::export::{self, SqlView};
 use crate::ffi::LongWork;
 use crate::guard::CallGuard;
@@ -33,6 +35,7 @@ const WAL_FILE: &str = "data.sqlite-wal";
 pub struct SqlStore<S> {
     readers: Arc<Readers>,
     checkpointer: Checkpointer,
+    syncs: SyncMode,
     unused: UnusedSpace,
     /// It closes last, and then copies the write-ahead log. A read may have to repeat calls.
     writer: RefCell<Writer>,
@@ -94,6 +97,30 @@ impl<S: SqlService> SqlStore<S> {
         Ok(self.writer.get_mut().run_offline(None, |transaction| {
             items.into_iter().try_for_each(|item| write(transaction, item))
         })??)
+    }
+
+    fn open_with(
+        config: &SqlConfig,
+        folder: &Path,
+        syncs: SyncMode,
+    ) -> io::Result<(Self, Option<Vec<u8>>)> {
+        let file = folder.join(FILE);
+        let (mut writer, applied_position) = Writer::open(&file, config.cache_bytes, syncs)?;
+        let checkpointer = Checkpointer::start(&file, &mut writer.connection.raw, syncs)?;
+        let crowded_commits = checkpointer.crowded_commits.clone();
+        let store = SqlStore {
+            readers: Arc::new(Readers::new(file, config.temporary_bytes, crowded_commits)),
+            checkpointer,
+            syncs,
+            unused: UnusedSpace::new(),
+            committed_version: writer.position.version,
+            writer: RefCell::new(writer),
+            views: Arc::default(),
+            has_no_rule: Cell::new(false),
+            queries: config.queries,
+            service: PhantomData,
+        };
+        Ok((store, applied_position))
     }
 
     fn migrate_offline(&mut self, last: u32) -> io::Result<()> {
@@ -173,22 +200,11 @@ impl<S: SqlService> DiskStateMachine for SqlStore<S> {
     type Answer = S::Answer;
 
     fn open(config: &SqlConfig, folder: &Path) -> io::Result<(Self, Option<Vec<u8>>)> {
-        let file = folder.join(FILE);
-        let (mut writer, applied_position) = Writer::open(&file, config.cache_bytes)?;
-        let checkpointer = Checkpointer::start(&file, &mut writer.connection.raw)?;
-        let crowded_commits = checkpointer.crowded_commits.clone();
-        let store = SqlStore {
-            readers: Arc::new(Readers::new(file, config.temporary_bytes, crowded_commits)),
-            checkpointer,
-            unused: UnusedSpace::new(),
-            committed_version: writer.position.version,
-            writer: RefCell::new(writer),
-            views: Arc::default(),
-            has_no_rule: Cell::new(false),
-            queries: config.queries,
-            service: PhantomData,
-        };
-        Ok((store, applied_position))
+        Self::open_with(config, folder, SyncMode::Durable)
+    }
+
+    fn open_scratch(space: &mut ScratchSpace) -> io::Result<(Self, Option<Vec<u8>>)> {
+        Self::open_with(&SqlConfig::default(), space.folder()?, SyncMode::Scratch)
     }
 
     fn apply(&mut self, context: &mut Context<'_>, command: S::Command) -> io::Result<S::Reply> {
@@ -314,10 +330,14 @@ impl<S: SqlService> DiskStateMachine for SqlStore<S> {
         view.export(to)
     }
 
+    fn readable_data(&self) -> io::Result<Option<serde_json::Value>> {
+        self.view()?.to_json().map(Some).map_err(failed)
+    }
+
     fn import(&mut self, _version: u32, from: &mut dyn BufRead) -> io::Result<()> {
         let writer = self.writer.get_mut();
         (writer.position.version, writer.position.engine) =
-            export::import(&self.readers.file, from)?;
+            export::import(&self.readers.file, self.syncs, from)?;
         writer.load_schema()
     }
 
@@ -452,6 +472,17 @@ mod tests {
         let callers = ["admin/a", "client/b"].map(|identity| AccessContext::new(identity, 1));
         let allowed = callers.map(|caller| store.allows(caller, Access::Command(&())).unwrap());
         (allowed, store.has_no_rule.get())
+    }
+
+    #[test]
+    fn a_store_syncs_in_a_given_folder_and_not_in_the_test_kit() {
+        let level = |store: &SqlStore<WithoutRule>| -> u8 {
+            let writer = store.writer.borrow();
+            writer.connection.raw.query_row("PRAGMA synchronous", [], |row| row.get(0)).unwrap()
+        };
+        let folder = tempfile::tempdir().unwrap();
+        assert_eq!(level(&SqlStore::open(&SqlConfig::default(), folder.path()).unwrap().0), 1);
+        assert_eq!(paxos_actors::OnDisk::default().inspect(level), 0);
     }
 
     #[test]

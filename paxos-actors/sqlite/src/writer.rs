@@ -19,7 +19,7 @@ use rustix::fs::{Access, access};
 use twox_hash::XxHash3_64;
 
 use crate::budget::StepBudget;
-use crate::connection::GuardedConnection;
+use crate::connection::{GuardedConnection, SyncMode};
 use crate::errors::failed;
 use crate::ffi::LongWork;
 use crate::guard::{CallGuard, CallLimit, CallOutcome};
@@ -92,8 +92,12 @@ struct UncommittedCall {
 
 impl Writer {
     /// Also returns the applied position.
-    pub(crate) fn open(file: &Path, cache_bytes: u64) -> io::Result<(Self, Option<Vec<u8>>)> {
-        let connection = GuardedConnection::open(file)?;
+    pub(crate) fn open(
+        file: &Path,
+        cache_bytes: u64,
+        syncs: SyncMode,
+    ) -> io::Result<(Self, Option<Vec<u8>>)> {
+        let connection = GuardedConnection::open_for_writes(file, syncs)?;
         functions::count_patterns(&connection.raw, &connection.guard).map_err(failed)?;
         let raw = &connection.raw;
         let cache_kib = cache_bytes >> 10;
@@ -103,8 +107,9 @@ impl Writer {
         let format =
             "PRAGMA page_size = 4096; PRAGMA auto_vacuum = FULL; PRAGMA journal_mode = WAL;";
         raw.execute_batch(&format!(
-            "{} PRAGMA synchronous = NORMAL; PRAGMA cache_size = -{cache_kib}",
-            if is_new { format } else { "PRAGMA journal_mode = WAL;" }
+            "{} PRAGMA synchronous = {}; PRAGMA cache_size = -{cache_kib}",
+            if is_new { format } else { "PRAGMA journal_mode = WAL;" },
+            syncs.level()
         ))
         .map_err(failed)?;
         let applied_position = position::read_applied_position(raw).map_err(failed)?;

@@ -8,6 +8,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::reader::DatabaseReader;
+use super::scratch::ScratchSpace;
 
 /// Receives the result of [`DiskStateMachine::sync`], on any thread.
 pub type SyncCallback = Box<dyn FnOnce(io::Result<()>) + Send>;
@@ -210,6 +211,18 @@ pub trait DiskStateMachine: Send + Sized + 'static {
     /// As for `open`.
     fn open_outdated(config: &Self::Config, folder: &Path) -> io::Result<(Self, Option<Vec<u8>>)> {
         Self::open(config, folder)
+    }
+
+    /// Like [`open`](Self::open), for a replica outside of a node. Its commits need no syncs.
+    #[doc(hidden)]
+    fn open_scratch(space: &mut ScratchSpace) -> io::Result<(Self, Option<Vec<u8>>)> {
+        Self::open(&Self::Config::default(), space.folder()?)
+    }
+
+    /// The keys or rows for a report of the test kit. It is called directly after a commit.
+    #[doc(hidden)]
+    fn readable_data(&self) -> io::Result<Option<serde_json::Value>> {
+        Ok(None)
     }
 
     /// Fills a new, empty database from a file of another program, and converts the data to

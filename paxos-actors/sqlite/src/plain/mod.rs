@@ -14,7 +14,7 @@ use rusqlite::{Connection, ErrorCode, OpenFlags, Result};
 
 use self::problems::FileProblems;
 pub(crate) use self::problems::invalid;
-use crate::connection::STACK_BYTES;
+use crate::connection::{STACK_BYTES, SyncMode};
 use crate::errors::failed;
 use crate::ffi::LongWork;
 use crate::loader::RowLoader;
@@ -163,7 +163,7 @@ fn create_schema<'a>(
 }
 
 fn copy_rows(source: &Connection, store: &Path) -> io::Result<()> {
-    RowLoader::open(store)?.load(|table, insert| {
+    RowLoader::open(store, SyncMode::Durable)?.load(|table, insert| {
         let mut select = source.prepare(&table.select_all()).map_err(failed)?;
         let mut rows = select.query([]).map_err(failed)?;
         while let Some(row) = rows.next().map_err(failed)? {

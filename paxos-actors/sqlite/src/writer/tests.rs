@@ -14,7 +14,7 @@ const FILL: &str = "WITH RECURSIVE n(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM
                     INSERT INTO t SELECT randomblob(4000) FROM n";
 
 fn open(folder: &TempDir) -> Writer {
-    Writer::open(&folder.path().join("data.sqlite"), CACHE_BYTES).unwrap().0
+    Writer::open(&folder.path().join("data.sqlite"), CACHE_BYTES, SyncMode::Durable).unwrap().0
 }
 
 fn with_table() -> (TempDir, Writer) {
