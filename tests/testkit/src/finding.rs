@@ -34,7 +34,7 @@ pub enum FindingKind {
     Incompatible,
     /// An action outside of the cluster has happened twice.
     Repeated,
-    /// Something does not happen after all faults have ended, or a timer never ends.
+    /// Something does not happen after all faults have ended, a timer never ends, or a hook fails.
     NoProgress,
     /// A node has stopped, or has raised an alarm.
     Node,

@@ -2,10 +2,10 @@
 
 use std::panic::Location;
 
-use paxos_core::StateMachine;
+use paxos_core::{Replica, StateMachine};
 
 use crate::finding::{Finding, FindingKind};
-use crate::json::shown;
+use crate::json::{json_of_state, shown};
 
 /// A condition, and the line of the test that states it.
 pub(crate) struct Condition<'a, S> {
@@ -26,12 +26,13 @@ impl<'a, S: StateMachine> Condition<'a, S> {
 
 pub(crate) fn check_invariants<S: StateMachine>(
     invariants: &[Condition<'_, S>],
-    state: &S,
+    replica: &mut Replica<S>,
 ) -> Result<(), Finding> {
+    let state = replica.machine();
     let Some(broken) = invariants.iter().find(|invariant| !invariant.holds(state)) else {
         return Ok(());
     };
-    let problem =
-        format!("The invariant at {} is broken.\n  state: {}", broken.place, shown(state));
+    let state = shown(&json_of_state(replica));
+    let problem = format!("The invariant at {} is broken.\n  state: {state}", broken.place);
     Err(Finding::new(FindingKind::Invariant, problem))
 }

@@ -1,15 +1,29 @@
 //! Shows the values of a service in reports.
 
+use paxos_actors::Database;
 use paxos_core::encoding::marks::printable;
+use paxos_core::{Replica, StateMachine};
 use serde::Serialize;
 use serde_json::Value;
 
 /// Values that print shorter than this are contrasted as a whole.
 const SHORT: usize = 60;
 
+const UNSEEN: &str =
+    "\nThis form hides the difference, such as the order of a map within a stored value.";
+
 /// A value as JSON; a text with the reason if it has no such form.
 pub(crate) fn json_of(value: &impl Serialize) -> Value {
     serde_json::to_value(value).unwrap_or_else(|why| format!("it has no JSON form: {why}").into())
+}
+
+/// The state as JSON. A ready store gives its keys or rows, and another database its export.
+pub(crate) fn json_of_state<S: StateMachine>(replica: &mut Replica<S>) -> Value {
+    match Database::of(replica).map(Database::readable_data) {
+        Some(Ok(Some(data))) => data,
+        Some(Err(error)) => format!("the database cannot be read: {error}").into(),
+        Some(Ok(None)) | None => json_of(replica.machine()),
+    }
 }
 
 /// A value as one line, shortened to 1,000 characters.
@@ -32,7 +46,8 @@ pub(crate) fn contrast<'a>(labels: [&str; 2], mut one: &'a Value, mut other: &'a
     let line = |label, value: &Value| {
         format!("\n  {:width$} {place}{}", format!("{label}:"), printable(value))
     };
-    line(labels[0], one) + &line(labels[1], other)
+    let note = if one == other { UNSEEN } else { "" };
+    line(labels[0], one) + &line(labels[1], other) + note
 }
 
 /// Prefers a part with other elements: a `HashSet` has its own order in each replica.

@@ -39,6 +39,7 @@ mod check;
 mod cluster;
 mod driver;
 mod finding;
+mod hooks;
 mod invariant;
 mod json;
 mod local;

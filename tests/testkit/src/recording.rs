@@ -13,7 +13,7 @@ use serde_json::Value as Json;
 
 use crate::driver::empty_replica;
 use crate::finding::{Finding, FindingKind, expect};
-use crate::json::{contrast, json_of, shown};
+use crate::json::{contrast, json_of, json_of_state, shown};
 use crate::panics;
 use crate::values::{self, hash};
 
@@ -80,7 +80,7 @@ pub fn try_compatible<S: StateMachine>(path: impl AsRef<Path>) -> Result<(), Fin
             }
             Line::Snapshot(bytes) => {
                 last_commands.clear();
-                check_snapshot(&replica, bytes)
+                check_snapshot(&mut replica, bytes)
             }
             Line::Start { .. } | Line::End => Ok(()),
         })
@@ -180,8 +180,8 @@ fn check_slot<S: StateMachine>(
     Ok(())
 }
 
-fn check_snapshot<S: StateMachine>(replica: &Replica<S>, bytes: &[u8]) -> Result<(), Finding> {
-    let restored = Replica::<S>::restore_verified(bytes).map_err(|error| {
+fn check_snapshot<S: StateMachine>(replica: &mut Replica<S>, bytes: &[u8]) -> Result<(), Finding> {
+    let mut restored = Replica::<S>::restore_verified(bytes).map_err(|error| {
         incompatible(format!("a recorded snapshot cannot be read: {}", error.0))
     })?;
     let old = restored.machine();
@@ -189,7 +189,8 @@ fn check_snapshot<S: StateMachine>(replica: &Replica<S>, bytes: &[u8]) -> Result
     if hash(old)? == hash(new)? || old.snapshot(S::VERSION) == new.snapshot(S::VERSION) {
         return Ok(());
     }
-    let values = contrast(["snapshot", "commands"], &json_of(old), &json_of(new));
+    let values =
+        contrast(["snapshot", "commands"], &json_of_state(&mut restored), &json_of_state(replica));
     let problem = "the recorded commands give another state than the recorded snapshot.";
     Err(incompatible(format!("{problem}{values}\n{NEW_VERSION}")))
 }

@@ -10,17 +10,20 @@ mod crashes;
 mod diagnosis;
 mod replay;
 mod script;
+mod shrink_budget;
 mod steps;
 mod timer;
 
 use std::collections::BTreeSet;
 use std::path::Path;
+use std::time::Duration;
 
 use paxos_core::{Random, StateMachine};
 
 use self::diagnosis::LateReplays;
 use self::replay::{Mismatch, compare};
 use self::script::{Generators, Script};
+use self::shrink_budget::ShrinkBudget;
 use self::steps::{CLIENTS, Step, StepSource};
 use crate::finding::{Finding, FindingKind, expect};
 use crate::invariant::Condition;
@@ -50,6 +53,7 @@ pub fn check<'a, S: StateMachine>() -> ServiceCheck<'a, S> {
         invariants: Vec::new(),
         seeds: (0..100).collect(),
         steps: 60,
+        shrink_time: Duration::from_secs(30),
     }
 }
 
@@ -60,6 +64,7 @@ pub struct ServiceCheck<'a, S: StateMachine> {
     invariants: Vec<Condition<'a, S>>,
     seeds: Vec<u64>,
     steps: usize,
+    shrink_time: Duration,
 }
 
 impl<'a, S: StateMachine> ServiceCheck<'a, S> {
@@ -106,6 +111,12 @@ impl<'a, S: StateMachine> ServiceCheck<'a, S> {
         ServiceCheck { steps, ..self }
     }
 
+    /// Limits the search for fewer steps after a failure. It shows its progress on stderr every
+    /// 5 s. Default: 30 s.
+    pub fn shrink_time(self, shrink_time: Duration) -> Self {
+        ServiceCheck { shrink_time, ..self }
+    }
+
     /// Runs all seeds.
     ///
     /// # Panics
@@ -138,7 +149,8 @@ impl<'a, S: StateMachine> ServiceCheck<'a, S> {
             match compare(&script, &self.invariants) {
                 Ok(observed) => late.keep(seed, source.steps(), script, observed),
                 Err(mismatch) => {
-                    return Err(Finding { seed: Some(seed), ..self.explain(source, mismatch) });
+                    let finding = self.explain(seed, source, mismatch);
+                    return Err(Finding { seed: Some(seed), ..finding });
                 }
             }
         }
@@ -174,7 +186,7 @@ impl<'a, S: StateMachine> ServiceCheck<'a, S> {
         if let Err(mismatch) = compare(&script, &self.invariants) {
             // A short run is shrunk much faster.
             expect(self.check_seeds());
-            panic!("{}", self.explain(source, mismatch));
+            panic!("{}", self.explain(seed, source, mismatch));
         }
         if let Err(error) = recording::write::<S>(path, script.values()) {
             panic!("cannot write {}: {error}", path.display());
@@ -188,10 +200,11 @@ impl<'a, S: StateMachine> ServiceCheck<'a, S> {
     }
 
     /// Shrinks the steps as long as the same kind of mismatch remains.
-    fn explain(&self, source: StepSource, mut smallest: Mismatch) -> Finding {
+    fn explain(&self, seed: u64, source: StepSource, mut smallest: Mismatch) -> Finding {
         let kind = smallest.kind();
         let rounds = if kind == FindingKind::Nondeterminism { SHRINK_ROUNDS } else { 1 };
-        let steps = source.shrink(|steps: &[Step]| {
+        let mut budget = ShrinkBudget::new(seed, self.shrink_time);
+        let steps = source.shrink(&mut budget, |steps: &[Step]| {
             let script = Script::of(&self.generators, steps);
             let found = (0..rounds).find_map(|_| compare(&script, &self.invariants).err());
             let Some(mismatch) = found.filter(|mismatch| mismatch.kind() == kind) else {
@@ -200,9 +213,13 @@ impl<'a, S: StateMachine> ServiceCheck<'a, S> {
             smallest = mismatch;
             true
         });
-        match smallest {
+        let mut finding = match smallest {
             Mismatch::Found(finding) => finding,
             Mismatch::Twins => diagnosis::of_twins(&self.generators, &steps),
+        };
+        if budget.is_spent() {
+            finding.problem += "\nFewer steps may fail too. Raise `shrink_time` to find them.";
         }
+        finding
     }
 }

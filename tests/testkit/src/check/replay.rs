@@ -10,8 +10,9 @@ use super::script::{Action, Script};
 use super::timer::PendingTimer;
 use crate::driver::empty_replica;
 use crate::finding::{Finding, FindingKind};
+use crate::hooks::check_hooks;
 use crate::invariant::{Condition, check_invariants};
-use crate::json::json_of;
+use crate::json::{json_of, json_of_state};
 use crate::panics;
 use crate::values::{self, check_events};
 
@@ -118,7 +119,7 @@ pub(super) fn replay<S: StateMachine>(
         for action in &script.actions {
             let observation = perform(&mut replica, action, mode)?;
             if matches!(action, Action::Apply(_) | Action::Snapshot) {
-                check_invariants(invariants, replica.machine())?;
+                check_invariants(invariants, &mut replica)?;
             }
             observed.push(observation);
         }
@@ -155,14 +156,16 @@ fn perform<S: StateMachine>(
                     )?);
                 }
             }
+            check_hooks(replica)?;
             timer.map(|timer| timer.check(replica)).transpose()?;
             check_events(&applied.events)?;
             parts.push(events(&applied.events, mode)?);
         }
     }
+    let json = if mode.in_detail { json_of_state(replica) } else { Value::Null };
     let state = replica.machine();
     let snapshot = mode.in_detail.then(|| state.snapshot(S::VERSION));
-    parts.push(Part { snapshot, ..part(STATE, state, mode)? });
+    parts.push(Part { name: STATE, hash: values::hash(state)?, snapshot, json });
     parts.push(part("next deadline", &state.next_deadline(), mode)?);
     Ok(parts)
 }

@@ -9,10 +9,12 @@ use proptest::prelude::*;
 use proptest::strategy::ValueTree;
 use proptest::test_runner::{Config, RngAlgorithm, TestRng, TestRunner};
 
+use super::shrink_budget::ShrinkBudget;
+
 /// The identities of the clients, unless the test names others.
 pub(super) const CLIENTS: [&str; 3] = ["client/ada", "client/bob", "client/eve"];
 
-/// Shrinking ends after this many runs.
+/// One pass of shrinking ends after this many runs.
 const SHRINK_RUNS_MAX: usize = 4096;
 
 /// A step has a seed instead of its command. When other steps are removed, the command is generated
@@ -59,8 +61,12 @@ impl StepSource {
     }
 
     /// The simplest steps that still fail. `fails` is last true for the result.
-    pub(super) fn shrink(mut self, mut fails: impl FnMut(&[Step]) -> bool) -> Vec<Step> {
-        let mut steps = simplest(&mut self.tree, &mut fails);
+    pub(super) fn shrink(
+        mut self,
+        budget: &mut ShrinkBudget,
+        mut fails: impl FnMut(&[Step]) -> bool,
+    ) -> Vec<Step> {
+        let mut steps = simplest(&mut self.tree, budget, &mut fails);
         // proptest tries to remove each step only once, but a removal can allow an earlier one.
         loop {
             let kept = vec![proptest::bool::weighted(1.0); steps.len()].prop_map(|kept| {
@@ -72,7 +78,7 @@ impl StepSource {
                     .collect()
             });
             let mut tree = kept.new_tree(&mut self.runner).expect("no value is rejected");
-            let fewer = simplest(&mut tree, &mut fails);
+            let fewer = simplest(&mut tree, budget, &mut fails);
             if fewer.len() == steps.len() {
                 return fewer;
             }
@@ -83,12 +89,13 @@ impl StepSource {
 
 fn simplest(
     tree: &mut impl ValueTree<Value = Vec<Step>>,
+    budget: &mut ShrinkBudget,
     fails: &mut impl FnMut(&[Step]) -> bool,
 ) -> Vec<Step> {
     let mut simplest = tree.current();
     let mut has_next = tree.simplify();
     for _ in 0..SHRINK_RUNS_MAX {
-        if !has_next {
+        if !has_next || !budget.take_run(simplest.len()) {
             break;
         }
         let steps = tree.current();

@@ -4,7 +4,7 @@ use paxos_core::encoding::ContentHash;
 use paxos_core::{Replica, StateMachine, Time, Value};
 
 use crate::finding::{Finding, FindingKind};
-use crate::json::shown;
+use crate::json::{json_of_state, shown};
 use crate::values::hash;
 
 /// The deadline and the state before a batch without commands.
@@ -27,7 +27,7 @@ impl PendingTimer {
     }
 
     /// Checks that a due timer has changed its deadline or the state.
-    pub(super) fn check<S: StateMachine>(self, replica: &Replica<S>) -> Result<(), Finding> {
+    pub(super) fn check<S: StateMachine>(self, replica: &mut Replica<S>) -> Result<(), Finding> {
         let state = replica.machine();
         let is_still_due =
             self.deadline <= replica.time() && state.next_deadline() == Some(self.deadline);
@@ -39,7 +39,7 @@ impl PendingTimer {
         let problem = format!(
             "`on_timer` has changed nothing, so its deadline stays in the past.\n  state: {}\n\
              An idle cluster would write batches for ever. Move or clear the deadline there.",
-            shown(state)
+            shown(&json_of_state(replica))
         );
         Err(Finding::new(FindingKind::NoProgress, problem))
     }

@@ -21,8 +21,9 @@ use tokio::time::{Instant, sleep};
 use super::history::{History, OutsideWorld, seconds};
 use super::{ClientStep, ClusterCheck, ClusterFault, Task, Workload};
 use crate::finding::{Finding, FindingKind};
+use crate::hooks::check_hooks;
 use crate::invariant::{Condition, check_invariants};
-use crate::json::shown;
+use crate::json::{json_of_state, shown};
 use crate::panics;
 use crate::values;
 
@@ -68,7 +69,7 @@ trait StateCheck {
     fn catch_up(&mut self, history: &Mutex<History>) -> Result<(), Finding>;
 
     /// Why the state has not reached its goals, if it has not.
-    fn missed_goal(&self) -> Option<String>;
+    fn missed_goal(&mut self) -> Option<String>;
 
     /// Whether any command has run.
     fn has_commands(&self) -> bool;
@@ -95,7 +96,8 @@ impl<S: StateMachine> StateCheck for Reference<'_, S> {
                     Outcome::Replied(reply) => !marks::is_denial(reply),
                     _ => false,
                 });
-                check_invariants(self.invariants, self.replica.machine())
+                check_hooks(&mut self.replica)?;
+                check_invariants(self.invariants, &mut self.replica)
             });
             if let Err(finding) = checked {
                 let mut steps = history.lock().until(at);
@@ -107,10 +109,11 @@ impl<S: StateMachine> StateCheck for Reference<'_, S> {
         self.finding.clone().map_or(Ok(()), Err)
     }
 
-    fn missed_goal(&self) -> Option<String> {
+    fn missed_goal(&mut self) -> Option<String> {
         let state = self.replica.machine();
         let goal = self.goals.iter().find(|goal| !goal.holds(state))?;
-        Some(format!("the condition at {} is false.\n  state: {}", goal.place, shown(state)))
+        let state = shown(&json_of_state(&mut self.replica));
+        Some(format!("the condition at {} is false.\n  state: {state}", goal.place))
     }
 
     fn has_commands(&self) -> bool {

@@ -1,6 +1,8 @@
 //! `check`.
 
 use std::cell::Cell;
+use std::time::Duration;
+use std::{env, process};
 
 use paxos_actors::{Context, RestoreError, StateMachine, Time};
 use paxos_testkit::{Finding, FindingKind, check};
@@ -68,6 +70,36 @@ fn a_broken_invariant_is_shrunk_to_one_command_and_its_seed_repeats_it() {
     let Finding { steps, seed, .. } = assert_finds(run(0..=99), FindingKind::Invariant, &parts);
     assert_eq!(steps.iter().filter(|step| step.starts_with("client/")).count(), 1, "{steps:?}");
     assert_eq!(run(seed.unwrap()..=seed.unwrap()).unwrap_err().steps, steps);
+}
+
+#[test]
+fn shrinking_ends_at_its_limit() {
+    let failures = Cell::new(0);
+    let run = |limit| {
+        check::<OwnForm>()
+            .commands(|_, _| 1)
+            .invariant(|state| {
+                failures.update(|count| count + u32::from(state.sum >= 9));
+                state.sum < 9
+            })
+            .seeds(0..20)
+            .shrink_time(limit)
+            .try_run()
+    };
+    assert_finds(run(Duration::ZERO), FindingKind::Invariant, &["`shrink_time`"]);
+    // A replica and its twin run once, and again in detail if their states differ.
+    assert!(failures.take() <= 4);
+    let shrunk = run(Duration::MAX).unwrap_err();
+    assert!(!shrunk.problem.contains("`shrink_time`"), "{shrunk}");
+    assert!(failures.take() > 4);
+}
+
+#[test]
+fn the_harness_does_not_capture_the_progress_of_shrinking() {
+    let mut harness = process::Command::new(env::current_exe().unwrap());
+    harness.arg("shrinking_ends_at_its_limit").env_remove("RUST_TEST_NOCAPTURE");
+    let stderr = String::from_utf8(harness.output().unwrap().stderr).unwrap();
+    assert!(stderr.contains(" fails; shrunk to "), "{stderr}");
 }
 
 #[test]
