@@ -9,7 +9,9 @@ use std::sync::Arc;
 use std::{env, io};
 
 use clap::{ArgMatches, Args, Command, FromArgMatches, Subcommand};
-use paxos_actors::http::{HttpCallerOf, HttpError, Method, RouteInput, RouteOutput, Routes};
+use paxos_actors::http::{
+    HttpCallerOf, HttpError, HttpLogin, LoginResult, Method, RouteInput, RouteOutput, Routes,
+};
 use paxos_actors::{ClientOf, DiskStateMachine, NodeBuilder, NodeHandle, NodeOf, OnDisk, Preset};
 use paxos_core::StateMachine;
 
@@ -191,6 +193,18 @@ impl<S: StateMachine> Program<S> {
     pub fn routes(mut self, routes: Routes) -> Self {
         self.nodes.routes.push(routes);
         self
+    }
+
+    /// Names the user of each HTTP request: see [`NodeBuilder::authenticate_with`].
+    pub fn authenticate_with(
+        self,
+        user_of: impl AsyncFn(&HttpLogin<'_>, ClientOf<S>) -> LoginResult + Send + Sync + 'static,
+    ) -> Self {
+        let user_of = Arc::new(user_of);
+        self.node(move |node| {
+            let user_of = user_of.clone();
+            node.authenticate_with(async move |login, client| user_of(login, client).await)
+        })
     }
 
     /// Changes each node before it starts, for example to give it a failure detector.

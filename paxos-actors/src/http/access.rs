@@ -24,18 +24,17 @@ use actix_web::http::header::{AUTHORIZATION, HOST, HeaderName, ORIGIN};
 use actix_web::rt::net::TcpStream;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
+use futures_util::FutureExt;
+use paxos_net::Client;
 use paxos_net::https::{HttpsCertificate, HttpsClient};
 
 use super::HttpError;
-use super::login::{Authenticate, HttpUser};
+use super::authenticate::Authenticate;
+use super::login::ANONYMOUS;
 use super::proxy::Proxy;
 use super::response_headers::AcceptedSchemes;
 use super::token::{TokenFile, is_equal};
 use crate::config::settings::NodeSettings;
-
-/// The identity of all callers without a name. It is the same at every node, so that a caller
-/// can repeat a request at another one.
-pub(super) const ANONYMOUS: &str = "http";
 
 /// The header in which the page of this server sends its token.
 const PAGE_TOKEN: HeaderName = HeaderName::from_static("x-page-token");
@@ -89,8 +88,12 @@ impl HttpAccess {
         &self.page_token
     }
 
-    /// Refuses requests that the rules do not allow.
-    pub(super) fn check(&self, request: &ServiceRequest) -> Result<(), HttpError> {
+    /// Refuses requests that the rules do not allow. `client` is for [`Authenticate::user_of`].
+    pub(super) async fn check(
+        &self,
+        request: &ServiceRequest,
+        client: Option<&Client>,
+    ) -> Result<(), HttpError> {
         let header = |name| request.headers().get(name).map(|value| value.to_str().unwrap_or("?"));
         let host = header(HOST).unwrap_or_default();
         if self.is_local && !names_this_host(host) && !self.proxy.has_host(host) {
@@ -100,7 +103,13 @@ impl HttpAccess {
             )));
         }
         if self.needs_credentials {
-            self.identify(request)?;
+            let identified = self.identify(request, client);
+            if is_probe(request) {
+                // A probe never waits for a quorum. It also answers a caller that stays unknown.
+                identified.now_or_never().ok_or_else(HttpError::unauthorized)??;
+            } else {
+                identified.await?;
+            }
         } else {
             self.proxy.warn_if_forwarded(request);
         }
@@ -121,11 +130,16 @@ impl HttpAccess {
     }
 
     /// Checks the credentials of a request, and stores its user in it.
-    fn identify(&self, request: &ServiceRequest) -> Result<(), HttpError> {
+    async fn identify(
+        &self,
+        request: &ServiceRequest,
+        client: Option<&Client>,
+    ) -> Result<(), HttpError> {
         self.token.schemes().note(request.request());
         let sender = self.sender(request)?;
         if let Some(authenticate) = &self.authenticate
-            && let Some(user) = HttpUser::of(authenticate, request.request(), sender.as_deref())?
+            && let Some(user) =
+                authenticate.user_of(request.request(), sender.as_deref(), client).await?
         {
             request.extensions_mut().insert(user);
             // A probe still answers then, but without the reason of a failure.

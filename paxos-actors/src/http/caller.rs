@@ -7,14 +7,15 @@ use actix_web::dev::{Payload, ServiceResponse};
 use actix_web::http::header::{HeaderName, HeaderValue};
 use actix_web::{FromRequest, HttpMessage, HttpRequest, web};
 use paxos_core::{FrameworkVersion, IdempotencyKey, NodeId, ReadLevel, Rejection, StateMachine};
+use paxos_net::internal::SharedBasis;
 use paxos_net::{Client, ClientError, Read};
 use serde::Deserialize;
 use tokio::sync::Mutex;
 
-use super::access::{ANONYMOUS, CertifiedClient};
+use super::access::CertifiedClient;
 use super::arguments::without_cache_buster;
 use super::headers::IDEMPOTENCY_KEY;
-use super::login::HttpUser;
+use super::login::{ANONYMOUS, HttpUser};
 use super::{HttpError, ServerState, body};
 
 /// Maximum length of [`IDEMPOTENCY_KEY`]. The rest of a key is for the number of the command.
@@ -59,6 +60,8 @@ pub struct HttpCaller {
     pub(super) request: HttpRequest,
     /// The number of commands that have run under the key of the request.
     commands: Mutex<u32>,
+    /// What the handler has read, if the request has a key.
+    basis: SharedBasis,
 }
 
 /// Marks a request that has received a stored reply.
@@ -86,10 +89,14 @@ impl HttpCaller {
     /// not run again, and the reply is the first one.
     ///
     /// A handler can run several commands. After the same replies, it must run them in the same
-    /// order.
+    /// order. After an error that may be temporary, it must return, or send that command again.
+    ///
+    /// The command of a repeat may differ, as in a timestamp, if the queries of this caller and its
+    /// [client](Self::client) have had the same answers. So build the answer from the reply.
     ///
     /// # Errors
-    /// See [`paxos_net::ClientError`].
+    /// Status 422 if a repeat has read other answers and sends another command, which does not run.
+    /// For all others, see [`paxos_net::ClientError`].
     pub async fn execute<S: StateMachine>(
         &self,
         command: &S::Command,
@@ -98,19 +105,40 @@ impl HttpCaller {
             return Ok(self.client.execute_as::<S>(command).await?);
         };
         let mut commands = self.commands.lock().await;
-        let (url, other_url) = self.urls();
-        let key = self.key(header, *commands, &url)?;
-        let mut result = self.client.execute_or_replay_as::<S>(key, command).await;
-        if matches!(result, Err(ClientError::Rejected(Rejection::KeyReused))) && other_url != url {
-            let key = self.key(header, *commands, &other_url)?;
+        let version = self.server.router.upkeep.status().required;
+        let mut result = Err(ClientError::Rejected(Rejection::KeyReused));
+        for key in self.key_forms(header, *commands, version)? {
             result = self.client.execute_or_replay_as::<S>(key, command).await;
+            if !matches!(result, Err(ClientError::Rejected(Rejection::KeyReused))) {
+                break;
+            }
+        }
+        let is_key_used = match &result {
+            Ok(_) => true,
+            // Older releases do not count a command that has failed.
+            Err(error) => version >= FrameworkVersion::V4 && is_stored(error),
+        };
+        if is_key_used {
+            *commands += 1;
         }
         let (reply, is_replayed) = result?;
         if is_replayed {
             self.request.extensions_mut().insert(Replayed);
         }
-        *commands += 1;
         Ok(reply)
+    }
+
+    /// Treats a value from elsewhere like the answer to a query: a repeat with another value and
+    /// another command gets status 422 from [`HttpCaller::execute`].
+    pub fn depends_on(&self, value: impl AsRef<[u8]>) {
+        let add_to_basis = self.basis.begin();
+        add_to_basis(value.as_ref());
+    }
+
+    /// Declares that the reads so far do not select the following commands. A repeat then gets
+    /// their stored replies, whatever it has read and sends.
+    pub fn ignore_reads(&self) {
+        self.basis.clear();
     }
 
     /// Whether [`HttpCaller::execute`] has returned the stored reply of an earlier attempt. Such a
@@ -156,19 +184,36 @@ impl HttpCaller {
         id.parse().map(Some).map_err(invalid)
     }
 
-    /// The URL that a new key covers, and the one that an earlier attempt may have used instead.
+    /// The form of a new key, followed by those that an earlier attempt may have used instead. All
+    /// have the same text, so the command runs under at most one of them.
     ///
-    /// Releases before [`FrameworkVersion::V3`] include the cache buster. New keys do so too until
-    /// the cluster has switched, because a repeat may arrive at a node of such a release.
-    fn urls(&self) -> (String, String) {
-        let whole = self.request.uri().to_string();
-        let short = without_cache_buster(&self.request);
-        let has_switched = self.server.router.upkeep.status().required >= FrameworkVersion::V3;
-        if has_switched { (short, whole) } else { (whole, short) }
+    /// Releases before [`FrameworkVersion::V3`] include the cache buster, and those before
+    /// [`FrameworkVersion::V4`] attach no basis. New keys follow them until the cluster has
+    /// switched, because a repeat may arrive at a node of such a release.
+    fn key_forms(
+        &self,
+        header: &str,
+        number: u32,
+        version: FrameworkVersion,
+    ) -> Result<Vec<IdempotencyKey>, HttpError> {
+        let url = self.request.uri().to_string();
+        let short_url = without_cache_buster(&self.request);
+        let short = self.key(header, number, &short_url)?;
+        let whole = if url == short_url { short.clone() } else { self.key(header, number, &url)? };
+        let basis = self.basis.current();
+        let with_basis = basis.attach_to(&short);
+        let mut forms = if version >= FrameworkVersion::V4 && !basis.is_empty() {
+            vec![with_basis, short, whole]
+        } else if version >= FrameworkVersion::V3 {
+            vec![short, whole, with_basis]
+        } else {
+            vec![whole, short, with_basis]
+        };
+        forms.dedup();
+        Ok(forms)
     }
 
     /// The key of the command with this number. It covers the method, URL and body of the request.
-    /// The command itself can differ in a repeat: it may contain the time, or the receiving node.
     fn key(&self, header: &str, number: u32, url: &str) -> Result<IdempotencyKey, HttpError> {
         if !(1..=KEY_MAX).contains(&header.len()) {
             let message = format!("{IDEMPOTENCY_KEY} must have 1 to {KEY_MAX} characters");
@@ -205,11 +250,27 @@ impl FromRequest for HttpCaller {
         let user = request.extensions().get::<HttpUser>().map(|user| user.identity.clone());
         let certified = request.conn_data::<CertifiedClient>();
         let identity = user.or_else(|| Some(certified?.borrow().identity().name()));
-        let client = match &identity {
+        let mut client = match &identity {
             Some(identity) => server.client_of(identity),
             None => server.client.clone(),
         };
+        let basis = SharedBasis::default();
+        if request.headers().contains_key(IDEMPOTENCY_KEY) {
+            client = basis.observe(client);
+        }
         let request = request.clone();
-        ready(Ok(HttpCaller { server, client, identity, request, commands: Mutex::new(0) }))
+        ready(Ok(HttpCaller { server, client, identity, request, commands: Mutex::new(0), basis }))
     }
+}
+
+/// Whether the error is the stored reply of a key, so that the next command needs another key.
+fn is_stored(error: &ClientError) -> bool {
+    matches!(
+        error,
+        ClientError::RefusedByService(_)
+            | ClientError::Denied
+            | ClientError::Dropped
+            | ClientError::ReplyLost(_)
+            | ClientError::Undecodable(_)
+    )
 }

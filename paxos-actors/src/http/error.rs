@@ -5,6 +5,7 @@ use std::fmt::Display;
 use actix_web::http::StatusCode;
 use actix_web::http::header::RETRY_AFTER;
 use actix_web::{HttpResponse, ResponseError};
+use paxos_core::Rejection;
 use paxos_net::ClientError;
 use serde::Serialize;
 use thiserror::Error;
@@ -17,7 +18,7 @@ const KEPT_BYTES: usize = 200;
 /// Why a request failed, with the status of the answer.
 ///
 /// The status follows from the exit code that the command line would have. If the outcome of a
-/// command is unknown, it is 504.
+/// command is unknown, it is 504. If a repeat has decided on another command, it is 422.
 ///
 /// | exit code | status |
 /// |---|---|
@@ -86,6 +87,10 @@ impl HttpError {
         Self::new(StatusCode::SERVICE_UNAVAILABLE, message)
     }
 
+    pub(super) fn not_started() -> Self {
+        Self::unavailable("this node has not started yet: try another one")
+    }
+
     pub(super) fn busy(message: &str) -> Self {
         Self::new(StatusCode::TOO_MANY_REQUESTS, message)
     }
@@ -125,6 +130,11 @@ impl From<ClientError> for HttpError {
             ClientError::Dropped => {
                 return HttpError { code: Some("dropped"), ..Self::rejected(&error) };
             }
+            // Status 409 would promise that the request had no effect.
+            ClientError::Rejected(Rejection::RepeatDiffers) => {
+                let error = Self::new(StatusCode::UNPROCESSABLE_ENTITY, error.to_string());
+                return HttpError { code: Some("repeat_differs"), ..error };
+            }
             ClientError::KeyedOutcomeUnknown(_) => StatusCode::GATEWAY_TIMEOUT,
             ClientError::TooLarge { .. } => StatusCode::PAYLOAD_TOO_LARGE,
             error => match error.exit_code() {
@@ -157,7 +167,7 @@ impl ResponseError for HttpError {
 
 #[cfg(test)]
 mod tests {
-    use paxos_core::{Rejection, SessionId};
+    use paxos_core::SessionId;
 
     use super::*;
 

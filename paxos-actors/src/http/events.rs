@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use actix_web::dev::ServiceResponse;
 use actix_web::http::StatusCode;
-use actix_web::{HttpMessage, HttpResponse};
+use actix_web::{HttpMessage, HttpRequest, HttpResponse, ResponseError, web};
 use futures_util::StreamExt;
 use futures_util::future::OptionFuture;
 use futures_util::stream::{LocalBoxStream, iter, try_unfold, unfold};
@@ -23,7 +23,7 @@ use super::event_id::EventId;
 use super::login::HttpUser;
 use super::response_headers::CLUSTER_ID;
 use super::result_memory::{ResultChunks, SMALL_MAX};
-use super::{HttpCaller, HttpError, ServerEvent, Versioned};
+use super::{HttpCaller, HttpError, ServerEvent, ServerState, Versioned};
 
 /// A stream of a user checks its credentials at this interval.
 const LOGIN_INTERVAL: Duration = Duration::from_secs(1);
@@ -194,13 +194,9 @@ impl HttpCaller {
         let mut client =
             self.request.conn_data::<CertifiedClient>().map(|client| client.borrow().clone());
         let user = self.request.extensions().get::<HttpUser>().cloned();
-        let login = user.zip(self.server().access.authenticate.clone());
-        let login = login.map(|login| (login, self.request.clone()));
-        let logged_out = OptionFuture::from(login.map(async |((user, authenticate), request)| {
-            while user.is_valid(&authenticate, &request) {
-                sleep(LOGIN_INTERVAL).await;
-            }
-        }));
+        let logged_out = OptionFuture::from(
+            user.map(|user| end_of_login(self.server().clone(), self.request.clone(), user)),
+        );
         async move {
             let revoked = OptionFuture::from(client.as_mut().map(|client| client.revoked()));
             let cut_off = async { cut_off.wait_for(Option::is_some).await.ok()?.clone() };
@@ -210,7 +206,7 @@ impl HttpCaller {
                     HttpError::unavailable("the node is stopping: continue at another one")
                 }
                 Some(()) = revoked => HttpError::revoked(),
-                Some(()) = logged_out => HttpError::unknown_user(),
+                Some(error) = logged_out => error,
                 Some(error) = cut_off, if if_cut_off == IfCutOff::End => error,
             }
         }
@@ -223,6 +219,23 @@ impl UncheckedWatch {
         match self.0.check_watch(self.1, Position::default()).await {
             Err(denied @ ClientError::Denied) => Err(denied.into()),
             _ => Ok(()),
+        }
+    }
+}
+
+/// Waits until the program no longer confirms the user of a request, and returns the reason.
+async fn end_of_login(
+    server: web::Data<ServerState>,
+    request: HttpRequest,
+    user: HttpUser,
+) -> HttpError {
+    let authenticate = server.access.authenticate.as_ref().expect("it has named the user");
+    let client = Some(&server.login_client);
+    loop {
+        match authenticate.user_of(&request, user.sender.as_deref(), client).await {
+            Ok(Some(named)) if named == user => sleep(LOGIN_INTERVAL).await,
+            Err(error) if error.status_code() == StatusCode::SERVICE_UNAVAILABLE => return error,
+            _ => return HttpError::unknown_user(),
         }
     }
 }

@@ -2,7 +2,6 @@
 
 use std::cell::Cell;
 use std::future::{Ready, ready};
-use std::sync::Arc;
 
 use actix_web::dev::Payload;
 use actix_web::{FromRequest, HttpMessage, HttpRequest};
@@ -13,8 +12,9 @@ use super::response_headers::AcceptedSchemes;
 /// Maximum length of the name of a user in bytes.
 pub const USER_NAME_MAX: usize = 128;
 
-/// See [`NodeBuilder::authenticate`](crate::NodeBuilder::authenticate).
-pub(crate) type Authenticate = Arc<dyn Fn(&HttpLogin<'_>) -> Option<String> + Send + Sync>;
+/// The identity of all callers without a name. It is the same at every node, so that a caller
+/// can repeat a request at another one.
+pub(super) const ANONYMOUS: &str = "http";
 
 /// The head of a request, for [`NodeBuilder::authenticate`](crate::NodeBuilder::authenticate).
 pub struct HttpLogin<'a> {
@@ -23,6 +23,7 @@ pub struct HttpLogin<'a> {
     refusal: Cell<Option<HttpError>>,
     /// What the program has looked for.
     schemes: Cell<AcceptedSchemes>,
+    hides_token: bool,
 }
 
 /// The authenticated caller of a request.
@@ -30,18 +31,20 @@ pub struct HttpLogin<'a> {
 pub(super) struct HttpUser {
     /// Invariant: it begins with `user/`, as no other identity does.
     pub(super) identity: String,
-    sender: Option<String>,
+    pub(super) sender: Option<String>,
 }
 
 /// A handler with this argument shows the cluster, and so refuses users.
 pub(super) struct NoUser;
 
 impl<'a> HttpLogin<'a> {
-    /// The token in `Authorization: Bearer TOKEN`.
+    /// The token in `Authorization: Bearer TOKEN`. For a function that
+    /// [may wait](crate::NodeBuilder::authenticate_with), the token of the node is only a
+    /// [sender](Self::sender).
     pub fn bearer_token(&self) -> Option<&'a str> {
         self.schemes.update(|schemes| AcceptedSchemes { bearer: true, ..schemes });
         let (scheme, token) = self.value_of("authorization")?.split_once(' ')?;
-        scheme.eq_ignore_ascii_case("bearer").then_some(token.trim())
+        (scheme.eq_ignore_ascii_case("bearer") && !self.hides_token).then_some(token.trim())
     }
 
     /// The value of a header. If it is no UTF-8 or occurs twice, the request gets status 400: a
@@ -71,6 +74,40 @@ impl<'a> HttpLogin<'a> {
         self.request
     }
 
+    pub(super) fn new(request: &'a HttpRequest, sender: Option<&'a str>) -> Self {
+        HttpLogin {
+            request,
+            sender,
+            refusal: Cell::default(),
+            schemes: Cell::default(),
+            hides_token: false,
+        }
+    }
+
+    /// To look this token up could take a quorum, and operators need the metrics without one.
+    pub(super) fn hide_node_token(&mut self) {
+        self.hides_token = self.sender == Some(ANONYMOUS);
+    }
+
+    /// The user of the request, given the result of the program.
+    pub(super) fn conclude(
+        self,
+        name: Result<Option<String>, HttpError>,
+    ) -> Result<Option<HttpUser>, HttpError> {
+        self.schemes.get().note(self.request);
+        if let Some(error) = self.refusal.take() {
+            return Err(error);
+        }
+        let Some(name) = name? else { return Ok(None) };
+        if !(1..=USER_NAME_MAX).contains(&name.len()) || name.contains(char::is_control) {
+            return Err(HttpError::forbidden(format!(
+                "the name of a user must have 1 to {USER_NAME_MAX} bytes, and no control characters"
+            )));
+        }
+        let sender = self.sender.map(str::to_owned);
+        Ok(Some(HttpUser { identity: format!("user/{name}"), sender }))
+    }
+
     fn value_of(&self, name: &str) -> Option<&'a str> {
         let mut values = self.request.headers().get_all(name);
         let first = values.next()?;
@@ -80,36 +117,6 @@ impl<'a> HttpLogin<'a> {
             self.refusal.set(Some(HttpError::invalid(format!("{name} needs one value in UTF-8"))));
         }
         value
-    }
-}
-
-impl HttpUser {
-    /// Asks the program for the user of a request.
-    pub(super) fn of(
-        authenticate: &Authenticate,
-        request: &HttpRequest,
-        sender: Option<&str>,
-    ) -> Result<Option<Self>, HttpError> {
-        let login =
-            HttpLogin { request, sender, refusal: Cell::default(), schemes: Cell::default() };
-        let name = authenticate(&login);
-        login.schemes.get().note(request);
-        if let Some(error) = login.refusal.take() {
-            return Err(error);
-        }
-        let Some(name) = name else { return Ok(None) };
-        if !(1..=USER_NAME_MAX).contains(&name.len()) || name.contains(char::is_control) {
-            return Err(HttpError::forbidden(format!(
-                "the name of a user must have 1 to {USER_NAME_MAX} bytes, and no control characters"
-            )));
-        }
-        Ok(Some(HttpUser { identity: format!("user/{name}"), sender: sender.map(str::to_owned) }))
-    }
-
-    /// Whether the program still gives the request this identity.
-    pub(super) fn is_valid(&self, authenticate: &Authenticate, request: &HttpRequest) -> bool {
-        Self::of(authenticate, request, self.sender.as_deref())
-            .is_ok_and(|user| user.as_ref() == Some(self))
     }
 }
 

@@ -34,6 +34,7 @@
 
 mod access;
 mod arguments;
+mod authenticate;
 mod body;
 mod caller;
 mod caller_of;
@@ -89,11 +90,12 @@ pub(crate) use access::names_this_host;
 #[doc(no_inline)]
 pub use actix_web::{http::Method, web};
 pub use arguments::{Arguments, parse_json};
+pub(crate) use authenticate::Authenticate;
+pub use authenticate::{LOGIN_TIMEOUT, LoginResult};
 pub use caller::{HttpCaller, ReadParameter};
 pub use caller_of::HttpCallerOf;
 pub use error::HttpError;
 pub use json::{JsonBody, WithSource, answer, answer_from};
-pub(crate) use login::Authenticate;
 pub use login::{HttpLogin, USER_NAME_MAX};
 pub(crate) use route_closure::RouteClosure;
 pub use route_closure::{RouteInput, RouteOutput};
@@ -156,6 +158,9 @@ pub const CONNECTIONS_MAX: usize = 8192;
 /// Maximum number of event streams. Further ones are refused with 429. Streams never use more than
 /// half of the connections. One authenticated user may have a quarter of the streams.
 pub const STREAMS_MAX: usize = 4096;
+
+/// The identity under which a program authenticates callers: that of its other calls.
+const LOGIN_IDENTITY: &str = "app";
 
 /// What a caller without credentials gets instead of the reason.
 const PROBE_FAILED: &str = "the probe has failed";
@@ -221,7 +226,8 @@ impl Server {
         let shared = Arc::new(ServerState {
             node: router.me,
             cluster: config.credentials.identity().cluster,
-            client: client.with_identity(access::ANONYMOUS),
+            client: client.with_identity(login::ANONYMOUS),
+            login_client: client.with_identity(LOGIN_IDENTITY),
             named_clients: Mutex::default(),
             access,
             metrics: Metrics::new(router.clone(), endpoint),
@@ -238,9 +244,9 @@ impl Server {
         let page = web::Data::new(page);
         let description = service.describe(&routes);
         let targets = route_closures.iter().filter_map(|route| route.target.clone());
-        let paths = web::Data::new(PathMethods::of(&description).with(targets));
+        let paths = web::Data::new(PathMethods::of(&description).with(targets.clone()));
         let public_url = settings.http_public_url.as_ref();
-        let description = web::Data::new(Description::new(&description, public_url));
+        let description = web::Data::new(Description::new(&description, targets, public_url));
         let app = move || {
             let add = |config: &mut web::ServiceConfig| {
                 for routes in &routes {
@@ -334,7 +340,7 @@ async fn admit(
     let is_head = paths.redirect_head(&mut request);
     let connection = request.conn_data::<HttpConnection>().expect("the listener adds it").clone();
     let is_probe = access::is_probe(&request);
-    let mut response = match server.access.check(&request) {
+    let mut response = match server.access.check(&request, Some(&server.login_client)).await {
         Ok(()) => match body::receive(&mut request, &server.body_memory).await {
             Ok(_memory) => match connection.begin_request(is_probe) {
                 Some(busy) => body::keep_while_streaming(call(&paths, request, next).await?, busy),

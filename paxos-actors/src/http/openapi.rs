@@ -1,5 +1,6 @@
 //! Completes the description of a service with what holds for all its paths.
 
+use actix_web::http::Method;
 use serde::Serialize;
 use serde_json::{Value, json};
 use utoipa::openapi::OpenApi;
@@ -9,6 +10,9 @@ use super::headers::IDEMPOTENCY_KEY;
 use crate::config::public_url::PublicUrl;
 
 const METHODS: [&str; 5] = ["get", "post", "put", "patch", "delete"];
+
+/// OpenAPI can also list these methods, which run no commands.
+const OTHER_METHODS: [&str; 3] = ["head", "options", "trace"];
 
 const PROBES: [&str; 2] = ["/livez", "/readyz"];
 
@@ -30,7 +34,11 @@ const ERRORS: [(&str, &str); 14] = [
     ("507", "The disks of the nodes are full."),
 ];
 
-const UNKNOWN_OUTCOME: &str = "The outcome is unknown. Repeat with the same `Idempotency-Key`.";
+/// The further errors of a path that can run commands.
+const COMMAND_ERRORS: [(&str, &str); 2] = [
+    ("422", "An earlier attempt with this `Idempotency-Key` has run another command."),
+    ("504", "The outcome is unknown. Repeat with the same `Idempotency-Key`."),
+];
 
 const NOT_MODIFIED: &str = "The request has the header `If-None-Match: *`.";
 
@@ -40,9 +48,16 @@ pub(super) struct Description(Value);
 
 impl Description {
     /// Adds keys, errors, streams and common fields to the paths. What a path describes itself
-    /// stays.
-    pub(super) fn new(paths: &OpenApi, public_url: Option<&PublicUrl>) -> Self {
+    /// stays. Of `routes`, only the methods and patterns are known.
+    pub(super) fn new(
+        paths: &OpenApi,
+        routes: impl Iterator<Item = (Method, String)>,
+        public_url: Option<&PublicUrl>,
+    ) -> Self {
         let mut api = serde_json::to_value(paths).expect("plain data always encodes");
+        for (method, pattern) in routes {
+            list_route(&mut api["paths"], &method, &pattern);
+        }
         let schemas = api["components"]["schemas"].clone();
         for (path, item) in api["paths"].as_object_mut().into_iter().flatten() {
             for method in METHODS {
@@ -72,6 +87,44 @@ impl Description {
     }
 }
 
+fn list_route(paths: &mut Value, method: &Method, pattern: &str) {
+    let method = method.as_str().to_ascii_lowercase();
+    if !METHODS.iter().chain(&OTHER_METHODS).any(|known| *known == method) {
+        return;
+    }
+    let template = template_of(pattern);
+    let names = template.split('{').filter_map(|part| Some(part.split_once('}')?.0));
+    let text = json!({ "type": "string" });
+    let parameters: Value = names
+        .map(|name| json!({ "name": name, "in": "path", "required": true, "schema": text }))
+        .collect();
+    let responses = json!({ "200": { "description": "The answer." } });
+    let mut operation = json!({ "parameters": parameters, "responses": responses });
+    if ["post", "put", "patch"].contains(&method.as_str()) {
+        operation["requestBody"] = json!({ "content": { "application/json": { "schema": {} } } });
+    }
+    set_default(&mut paths[template][method], operation);
+}
+
+/// A pattern of actix-web without its regular expressions: `/{id:\d{4}}` becomes `/{id}`.
+fn template_of(pattern: &str) -> String {
+    let mut template = String::from("/");
+    let mut depth = 0;
+    let mut is_expression = false;
+    for character in pattern.strip_prefix('/').unwrap_or(pattern).chars() {
+        match character {
+            '{' => depth += 1,
+            '}' => depth -= 1,
+            _ => {}
+        }
+        is_expression = depth > 0 && (is_expression || character == ':');
+        if !is_expression {
+            template.push(character);
+        }
+    }
+    template.replace("}*", "}")
+}
+
 fn complete(operation: &mut Value, is_command: bool, schemas: &Value) {
     let is_read = parameter(operation, "read").is_some();
     if let Some(schema) = parameter(operation, "read").and_then(|read| read.get_mut("schema"))
@@ -97,9 +150,8 @@ fn complete(operation: &mut Value, is_command: bool, schemas: &Value) {
     if is_command {
         describe_key(operation);
     }
-    for (status, description) in
-        ERRORS.into_iter().chain(is_command.then_some(("504", UNKNOWN_OUTCOME)))
-    {
+    let further: &[_] = if is_command { &COMMAND_ERRORS } else { &[] };
+    for &(status, description) in ERRORS.iter().chain(further) {
         let response = &mut operation["responses"][status];
         set_default(&mut response["description"], description.into());
         let content = json!({ "application/json": { "schema": reference("HttpError") } });
@@ -159,7 +211,8 @@ fn common_schemas() -> [(&'static str, Value); 4] {
     let mut error = object(json!({ "v": version, "error": { "type": "string" } }));
     error["properties"]["code"] = json!({
         "type": "string",
-        "description": "`dropped` if the command has failed on every replica, and had no effect.",
+        "description": "`dropped` if the command has failed on every replica, and had no effect. \
+                        `repeat_differs` with status 422.",
     });
     error["required"] = json!(["v", "error"]);
     let read_fields = json!({

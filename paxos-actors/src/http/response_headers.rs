@@ -89,8 +89,6 @@ fn forbid_caching<B>(response: &mut HttpResponse<B>) {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use actix_web::body::BoxBody;
     use actix_web::middleware::from_fn;
     use actix_web::test::{TestRequest, call_service, init_service};
@@ -99,14 +97,14 @@ mod tests {
     use super::*;
     use crate::config::settings::NodeSettings;
     use crate::http::access::HttpAccess;
-    use crate::http::login::Authenticate;
+    use crate::http::authenticate::Authenticate;
 
     async fn refuse(
         access: web::Data<HttpAccess>,
         request: ServiceRequest,
         _: Next<BoxBody>,
     ) -> actix_web::Result<ServiceResponse> {
-        let error = access.check(&request).unwrap_err();
+        let error = access.check(&request, None).await.unwrap_err();
         Ok(request.error_response(error))
     }
 
@@ -132,10 +130,13 @@ mod tests {
         assert_eq!(offered(Some("0123456789abcdef"), None).await, "Basic Bearer");
         assert_eq!(offered(Some("äöüäöüäöüäöü"), None).await, "Basic");
         assert_eq!(offered(None, None).await, "Other");
-        let logins: [(Authenticate, _); 3] = [
-            (Arc::new(|login| login.bearer_token().map(str::to_owned)), "Bearer"),
-            (Arc::new(|login| login.header("Authorization").map(str::to_owned)), "Basic Bearer"),
-            (Arc::new(|login| login.header("cookie").map(str::to_owned)), "Other"),
+        let logins = [
+            (Authenticate::immediate(|login| login.bearer_token().map(str::to_owned)), "Bearer"),
+            (
+                Authenticate::immediate(|login| login.header("Authorization").map(str::to_owned)),
+                "Basic Bearer",
+            ),
+            (Authenticate::immediate(|login| login.header("cookie").map(str::to_owned)), "Other"),
         ];
         for (authenticate, schemes) in logins {
             assert_eq!(offered(None, Some(authenticate)).await, schemes);

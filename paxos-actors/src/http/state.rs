@@ -13,7 +13,8 @@ use tokio::sync::{Semaphore, watch};
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
-use super::access::{ANONYMOUS, HttpAccess};
+use super::access::HttpAccess;
+use super::login::ANONYMOUS;
 use super::metrics::Metrics;
 use super::result_memory::ResultMemory;
 use super::stream_quota::StreamQuota;
@@ -41,6 +42,8 @@ pub(super) struct ServerState {
     pub(super) client: Client,
     /// The clients of the other callers, by identity.
     pub(super) named_clients: Mutex<BTreeMap<String, Client>>,
+    /// The client with which the program authenticates callers.
+    pub(super) login_client: Client,
     pub(super) router: SharedRouter,
     pub(super) access: HttpAccess,
     pub(super) metrics: Metrics,
@@ -83,7 +86,8 @@ impl ServerState {
     /// Closes the idle sessions of all clients.
     pub(super) async fn close_sessions(&self) {
         let named = std::mem::take(&mut *self.named_clients.lock());
-        join_all(named.values().chain([&self.client]).map(Client::close_sessions)).await;
+        let clients = named.values().chain([&self.client, &self.login_client]);
+        join_all(clients.map(Client::close_sessions)).await;
     }
 
     /// What this identity may know about the health of this node.

@@ -136,11 +136,9 @@ async fn respond(
         let unread = request.take_payload();
         return Ok(body::close_after(request.into_response(answer(Health::OK)), unread));
     }
-    let error = match state.access.check(&request) {
+    let error = match state.access.check(&request, None).await {
         // The reason can name paths and addresses.
-        Ok(()) if request.extensions().contains::<HttpUser>() => {
-            HttpError::unavailable("this node has not started yet: try another one")
-        }
+        Ok(()) if request.extensions().contains::<HttpUser>() => HttpError::not_started(),
         Ok(()) => HttpError::unavailable(state.wait.lock().reason.clone()),
         Err(_) if is_probe => HttpError::unavailable(PROBE_FAILED),
         Err(error) => error,
@@ -154,7 +152,7 @@ mod tests {
 
     use super::*;
     use crate::config::settings::NodeSettings;
-    use crate::http::login::{Authenticate, HttpLogin};
+    use crate::http::authenticate::Authenticate;
 
     async fn shows_reason(authenticate: Option<Authenticate>, path: &str) -> bool {
         let folder = tempfile::tempdir().unwrap();
@@ -178,9 +176,18 @@ mod tests {
     #[actix_rt::test]
     async fn an_authenticated_user_gets_no_reason() {
         for path in ["/readyz", "/v1/status"] {
-            let as_user: Authenticate = Arc::new(|_: &HttpLogin<'_>| Some("reader".to_owned()));
+            let as_user = Authenticate::immediate(|_| Some("reader".to_owned()));
             assert!(shows_reason(None, path).await, "{path}");
             assert!(!shows_reason(Some(as_user), path).await, "{path}");
         }
+    }
+
+    #[actix_rt::test]
+    async fn a_login_that_needs_the_service_gets_503_before_the_start() {
+        let knows_no_user = Authenticate::Waiting {
+            user_of: Arc::new(|_, _| Box::pin(async { Ok(None) })),
+            warned: Arc::default(),
+        };
+        assert!(!shows_reason(Some(knows_no_user), "/v1/query").await);
     }
 }

@@ -8,6 +8,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use paxos_core::{Detector, Election, Role, StateMachine};
+#[cfg(feature = "http")]
+use paxos_net::ClientOf;
 
 use super::Node;
 use super::address_wait;
@@ -22,7 +24,8 @@ use crate::config::start_error::StartError;
 use crate::database::{DiskStateMachine, OnDisk, Opener};
 #[cfg(feature = "http")]
 use crate::http::{
-    HttpCallerOf, HttpError, HttpLogin, Method, RouteClosure, RouteInput, RouteOutput, Routes, web,
+    Authenticate, HttpCallerOf, HttpError, HttpLogin, LoginResult, Method, RouteClosure,
+    RouteInput, RouteOutput, Routes, web,
 };
 use crate::runtime::environment::NodeStep;
 
@@ -119,7 +122,20 @@ impl<S: StateMachine> NodeBuilder<S> {
         self,
         user_of: impl Fn(&HttpLogin<'_>) -> Option<String> + Send + Sync + 'static,
     ) -> Self {
-        self.with(|launch| launch.authenticate = Some(Arc::new(user_of)))
+        self.with(|launch| launch.authenticate = Some(Authenticate::immediate(user_of)))
+    }
+
+    /// Replaces [`authenticate`](Self::authenticate) by a function that may wait, and query the
+    /// service under the identity `app`. So tokens can be part of the replicated state.
+    ///
+    /// After an error or [`LOGIN_TIMEOUT`](crate::http::LOGIN_TIMEOUT), the request gets status
+    /// 503, and the node logs the reason.
+    #[cfg(feature = "http")]
+    pub fn authenticate_with(
+        self,
+        user_of: impl AsyncFn(&HttpLogin<'_>, ClientOf<S>) -> LoginResult + Send + Sync + 'static,
+    ) -> Self {
+        self.with(|launch| launch.authenticate = Some(Authenticate::waiting(user_of)))
     }
 
     /// Removes `/v1/command` and `/v1/query`, so that HTTP reaches the service only through its own

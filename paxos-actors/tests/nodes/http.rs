@@ -4,8 +4,11 @@
 #[allow(dead_code, reason = "its main is not called here")]
 mod bank;
 mod cache_buster;
+mod decisions;
 mod headers;
+mod logins;
 
+use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
@@ -14,7 +17,8 @@ use crate::sum::Sum;
 use crate::support::Cluster;
 use actix_web::HttpResponse;
 use actix_web::web::get;
-use paxos_actors::http::{BODY_MAX, HttpCaller, HttpError, Routes};
+use paxos_actors::http::{BODY_MAX, HttpCaller, HttpError, Method, Routes};
+use paxos_actors::log::{self, Directory};
 use paxos_actors::{Node, NodeId, ReadLevel, SessionId, StartError, StateMachine, TopicFilter};
 use serde::Serialize;
 use tokio::task::spawn_blocking;
@@ -105,6 +109,15 @@ impl Servers {
             node.stop().await;
         }
     }
+}
+
+/// Keeps a new cluster of one node in the first version of the framework.
+fn hold_first_version(files: &Cluster) {
+    let identity = files.config(1).inspect().unwrap().identity().clone();
+    let data = files.folder(1).join("data");
+    fs::remove_dir_all(&data).unwrap();
+    log::format(&mut Directory::create(data).unwrap(), &identity).unwrap();
+    fs::write(files.folder(1).join("settings.toml"), "hold_upgrade = true").unwrap();
 }
 
 async fn send_raw(address: SocketAddr, text: String) -> (u16, String) {
@@ -341,4 +354,24 @@ fn a_client_can_be_sent_to_other_threads() {
     // A service needs nothing but this crate.
     let _: (SessionId, paxos_actors::Time, paxos_actors::Position);
     assert_eq!(Sum::NAME, "sum");
+}
+
+#[actix_rt::test]
+async fn the_description_lists_the_paths_from_route() {
+    let files = Cluster::init::<Sum>(1);
+    let builder = files
+        .builder::<Sum>(1)
+        .http(LOCAL)
+        .route(Method::POST, "/rows/{row:[0-9]{2}}/{seat}", async |_, ()| Ok("held"))
+        .route(Method::GET, "files/{rest}*", async |_, ()| Ok("file"));
+    let cluster = Servers { nodes: vec![builder.start().await.unwrap()], files };
+    let (_, text) = cluster.send(1, "GET /v1/openapi.json", "", "").await;
+    let api: serde_json::Value = text.parse().unwrap();
+    let parameters = |path: &str, method: &str| -> Vec<_> {
+        let all = api["paths"][path][method]["parameters"].as_array().unwrap();
+        all.iter().map(|parameter| parameter["name"].clone()).collect()
+    };
+    assert_eq!(parameters("/rows/{row}/{seat}", "post"), ["row", "seat", "Idempotency-Key"]);
+    assert_eq!(parameters("/files/{rest}", "get"), ["rest"]);
+    cluster.stop().await;
 }

@@ -246,6 +246,10 @@ impl IdempotencyKey {
     pub fn size(&self) -> usize {
         self.key.len()
     }
+
+    pub(crate) fn with_request(&self, request: u64) -> Self {
+        IdempotencyKey { key: self.key.clone(), request }
+    }
 }
 
 #[cfg(test)]

@@ -23,7 +23,7 @@ impl FrameworkVersion {
     pub const V3: Self = Self(3);
     /// Release 0.4.0. Nodes send each other their memberships and the condition of their links.
     /// The store on SQLite has further rules for commands. The cluster drops a command at which
-    /// every replica fails.
+    /// every replica fails. It rejects a repeat in which a route has decided otherwise.
     pub const V4: Self = Self(4);
     /// The highest version that this program supports.
     pub const LATEST: Self = Self::V4;

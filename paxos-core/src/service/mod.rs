@@ -3,6 +3,7 @@
 
 pub mod access;
 pub mod batch;
+pub(crate) mod command_basis;
 pub(crate) mod context;
 mod default_methods;
 pub(crate) mod drop_history;

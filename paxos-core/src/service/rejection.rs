@@ -78,6 +78,13 @@ pub enum Rejection {
     /// expired meanwhile. A gateway reports this as an unknown outcome.
     #[error("the command reached the log too late to tell whether its idempotency key has expired")]
     Overtaken,
+    /// The route of a repeated HTTP request has read other answers than in the first attempt, and
+    /// has sent another command. Only the HTTP server of a node receives this.
+    #[error(
+        "an earlier attempt with this idempotency key has run another command, and its effect \
+         stays: look up the result before you use a new key"
+    )]
+    RepeatDiffers,
 }
 
 impl Rejection {

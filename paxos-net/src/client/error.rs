@@ -226,7 +226,7 @@ impl From<Refused> for ClientError {
 
 fn exit_of_rejection(rejection: &Rejection) -> u8 {
     match rejection {
-        Rejection::SessionExpired { .. } => 1,
+        Rejection::SessionExpired { .. } | Rejection::RepeatDiffers => 1,
         Rejection::NotYourSession { .. } => 77,
         Rejection::BadSequence { .. }
         | Rejection::SequenceReused { .. }

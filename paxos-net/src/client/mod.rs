@@ -3,6 +3,7 @@
 //! only a tokio runtime.
 
 pub(crate) mod backup;
+pub(crate) mod basis;
 mod call_limit;
 mod call_table;
 mod calls;
@@ -62,6 +63,7 @@ use crate::transport::tls::{self, TlsError};
 use crate::wire::codec::{Codec, Protocol};
 use crate::wire::protocol::{Call, Refused, Response};
 
+use self::basis::SharedBasis;
 use self::calls::{FailedCall, check_size, reply_of};
 use self::nodes::Nodes;
 use self::sessions::{Session, SessionPermit, SessionPool};
@@ -165,6 +167,8 @@ pub struct Client {
     timeout_round_trips: u32,
     /// See [`Client::with_call_limit`].
     call_limit: Option<Arc<Semaphore>>,
+    /// See [`SharedBasis::observe`].
+    basis: Option<SharedBasis>,
 }
 
 struct Inner {
@@ -276,7 +280,7 @@ impl Client {
         if credentials.are_stored() {
             tokio::spawn(renewal::watch(Arc::downgrade(&inner), credentials));
         }
-        Ok(Client { inner, timeout_round_trips: 0, call_limit: None })
+        Ok(Client { inner, timeout_round_trips: 0, call_limit: None, basis: None })
     }
 
     /// A client that shares the configuration of this one, with another identity at the node in
@@ -447,6 +451,7 @@ impl Client {
     /// See [`ClientError`]. A query never has an effect.
     pub async fn query(&self, query: Bytes, level: ReadLevel) -> Result<Read<Bytes>, ClientError> {
         let _call = self.begin_call()?;
+        let add_to_basis = self.basis.as_ref().map(SharedBasis::begin);
         let next = Slot(self.inner.newest_read.load(Ordering::Relaxed));
         let mut call = Call::Query { query, level, next };
         let deadline = self.deadline();
@@ -461,6 +466,9 @@ impl Client {
         }
         match answer {
             Ok((Response::Answer { answer, level, next, behind_ms }, _)) => {
+                if let Some(add_to_basis) = add_to_basis {
+                    add_to_basis(&answer);
+                }
                 if let Some(reason) = marks::refusal_in(&answer) {
                     self.read_from(next);
                     return Err(ClientError::RefusedByService(reason.to_owned()));

@@ -17,7 +17,8 @@ pub(super) async fn watch(client: Weak<Inner>, mut credentials: Credentials) {
         sleep(INTERVAL).await;
         let Some(inner) = client.upgrade() else { return };
         if let Some(new) = credentials.reload().await {
-            Client { inner, timeout_round_trips: 0, call_limit: None }.set_credentials(&new).ok();
+            let client = Client { inner, timeout_round_trips: 0, call_limit: None, basis: None };
+            client.set_credentials(&new).ok();
             credentials = new;
         }
     }

@@ -1,11 +1,8 @@
 //! The parameter `_` in repeated requests, before and after an upgrade.
 
-use std::fs;
-
-use paxos_actors::log::{self, Directory};
 use paxos_core::IdempotencyKey;
 
-use super::{LOCAL, Servers, ok};
+use super::{LOCAL, Servers, hold_first_version, ok};
 use crate::sum::Sum;
 use crate::support::{Cluster, answered};
 
@@ -13,11 +10,7 @@ impl Servers {
     /// A node that stays in the version of the framework that release 056cc99 has.
     async fn start_before_switch() -> Self {
         let files = Cluster::init::<Sum>(1);
-        let identity = files.config(1).inspect().unwrap().identity().clone();
-        let data = files.folder(1).join("data");
-        fs::remove_dir_all(&data).unwrap();
-        log::format(&mut Directory::create(data).unwrap(), &identity).unwrap();
-        fs::write(files.folder(1).join("settings.toml"), "hold_upgrade = true").unwrap();
+        hold_first_version(&files);
         let mut cluster = Servers { files, nodes: Vec::new() };
         cluster.nodes.push(cluster.start_node(1, LOCAL).await.unwrap());
         answered(async || cluster.nodes[0].client().execute_as::<Sum>(&0).await).await;

@@ -9,11 +9,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
-use twox_hash::XxHash3_128;
+use twox_hash::{XxHash3_64, XxHash3_128};
 
 use self::queue::{Fingerprint, ReplyQueue, StoredReply};
 use crate::base::ids::{IdempotencyKey, Time};
 use crate::extension::key_limits::{KeyLimits, KeyLimitsChange, KeyUsage};
+use crate::service::command_basis::basis_in;
 use crate::service::rejection::Rejection;
 
 /// What a key takes in the index, in bytes: 8 in a node of a B-tree that is two thirds full.
@@ -56,13 +57,8 @@ impl KeyTable {
         key: &IdempotencyKey,
     ) -> Result<Option<Bytes>, Rejection> {
         let owner = self.numbers.get(identity);
-        let fingerprint = fingerprint(identity, key);
-        let range = index_entry(fingerprint, 0)..=index_entry(fingerprint, u32::MAX);
-        let mut candidates = self.index.range(range).map(|entry| self.queue.at(*entry as u32));
         let own_bytes = owner.map_or(0, |owner| self.owners[owner].bytes);
-        match candidates
-            .find(|entry| entry.fingerprint == fingerprint && Some(&entry.owner) == owner)
-        {
+        match self.entry(owner, fingerprint(identity, key)) {
             Some(known) if known.request != request_check(key) => Err(Rejection::KeyReused),
             Some(known) => Ok(Some(Bytes::copy_from_slice(known.reply))),
             // To delete a reply early could run its command twice.
@@ -78,11 +74,39 @@ impl KeyTable {
         let owner = self.number_of(identity);
         let fingerprint = fingerprint(identity, key);
         let stored = StoredReply { fingerprint, request: request_check(key), owner, reply };
-        let (place, size) = self.queue.push(now, stored);
-        self.index.insert(index_entry(fingerprint, place));
-        let bytes = size + INDEX_BYTES;
-        self.owners.get_mut(&owner).expect("the identity has a number").bytes += bytes;
-        self.bytes += bytes;
+        self.insert(now, stored);
+    }
+
+    /// Stores the basis of a new command, if its key has one. It takes a second entry with the hash
+    /// of the command as its reply, which expires together with the first.
+    pub(crate) fn keep_basis(
+        &mut self,
+        now: Time,
+        identity: &str,
+        key: &IdempotencyKey,
+        command: &[u8],
+    ) {
+        let Some(request) = basis_in(key) else { return };
+        let owner = self.number_of(identity);
+        let fingerprint = basis_fingerprint(identity, key);
+        let reply = &command_check(command);
+        self.insert(now, StoredReply { fingerprint, request, owner, reply });
+    }
+
+    /// Rejects a repeat if both its basis and its command differ from the stored ones.
+    pub(crate) fn check_basis(
+        &self,
+        identity: &str,
+        key: &IdempotencyKey,
+        command: &[u8],
+    ) -> Result<(), Rejection> {
+        let Some(basis) = basis_in(key) else { return Ok(()) };
+        match self.entry(self.numbers.get(identity), basis_fingerprint(identity, key)) {
+            Some(first) if first.request != basis && first.reply != command_check(command) => {
+                Err(Rejection::RepeatDiffers)
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Deletes the expired replies. Returns whether there were any.
@@ -139,6 +163,20 @@ impl KeyTable {
         }
     }
 
+    fn entry(&self, owner: Option<&u32>, fingerprint: Fingerprint) -> Option<StoredReply<'_>> {
+        let range = index_entry(fingerprint, 0)..=index_entry(fingerprint, u32::MAX);
+        let mut candidates = self.index.range(range).map(|entry| self.queue.at(*entry as u32));
+        candidates.find(|entry| entry.fingerprint == fingerprint && Some(&entry.owner) == owner)
+    }
+
+    fn insert(&mut self, now: Time, stored: StoredReply<'_>) {
+        let (place, size) = self.queue.push(now, stored);
+        self.index.insert(index_entry(stored.fingerprint, place));
+        let bytes = size + INDEX_BYTES;
+        self.owners.get_mut(&stored.owner).expect("the identity has a number").bytes += bytes;
+        self.bytes += bytes;
+    }
+
     /// The number of an identity. A new one gets the lowest free number, which takes least space.
     fn number_of(&mut self, identity: &str) -> u32 {
         if let Some(number) = self.numbers.get(identity) {
@@ -182,6 +220,14 @@ fn fingerprint(identity: &str, key: &IdempotencyKey) -> Fingerprint {
     let hash = XxHash3_128::oneshot([identity, " ", key.text()].concat().as_bytes());
     let [first @ .., _, _, _, _] = hash.to_le_bytes();
     first
+}
+
+fn basis_fingerprint(identity: &str, key: &IdempotencyKey) -> Fingerprint {
+    fingerprint(identity, key).map(|byte| !byte)
+}
+
+fn command_check(command: &[u8]) -> [u8; 8] {
+    XxHash3_64::oneshot(command).to_le_bytes()
 }
 
 /// A part of the hash of the request. It only detects the misuse of a key, so 32 bits suffice.

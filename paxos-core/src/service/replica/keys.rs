@@ -42,6 +42,7 @@ impl<S: StateMachine> Replica<S> {
         command: S::Command,
     ) -> Result<Bytes, Rejection> {
         if let Some(reply) = self.reply_to(context.identity, key)? {
+            self.keys.check_basis(context.identity, key, bytes)?;
             self.replayed.push(context.index as usize);
             return Ok(reply);
         }
@@ -53,6 +54,9 @@ impl<S: StateMachine> Replica<S> {
             self.keys.keep(context.time, context.identity, key, &reply);
         } else {
             self.keyed_replies.keep(context.time, context.identity, key, reply.clone());
+        }
+        if self.framework >= FrameworkVersion::V4 {
+            self.keys.keep_basis(context.time, context.identity, key, bytes);
         }
         Ok(reply)
     }
@@ -84,6 +88,79 @@ impl<S: StateMachine> Replica<S> {
                 Err(Rejection::Overtaken)
             }
             found => found,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde::{Deserialize, Serialize};
+
+    use super::*;
+    use crate::base::ids::{Ballot, NodeId, Origin, Time};
+    use crate::cluster::membership::{Configurations, Membership};
+    use crate::extension::ExtendedEntry;
+    use crate::protocol::value::Proposal;
+    use crate::service::batch::{Commands, Entry, Operation, encode};
+    use crate::service::command_basis::CommandBasis;
+    use crate::service::replica::Outcome;
+
+    #[derive(Default, Serialize, Deserialize)]
+    struct HeldSeats(Vec<u8>);
+
+    impl StateMachine for HeldSeats {
+        const NAME: &'static str = "seats";
+        type Command = u8;
+        type Reply = ();
+        type Query = ();
+        type Answer = ();
+
+        fn apply(&mut self, _: &mut Context<'_>, seat: u8) {
+            self.0.push(seat);
+        }
+
+        fn query(&self, (): ()) {}
+    }
+
+    fn replica_in(version: FrameworkVersion) -> Replica<HeldSeats> {
+        let membership = Membership::of_voters([(NodeId(1), "n1:1".to_owned())]).unwrap();
+        let mut replica = Replica::new(Configurations::genesis(membership));
+        let switch = Proposal::Commands(ExtendedEntry::Upgrade(version).encode());
+        replica.apply(replica.next(), &switch.stamped(Time(1), Ballot::ZERO)).unwrap();
+        replica
+    }
+
+    /// An attempt that has read this seat as free.
+    fn hold(replica: &mut Replica<HeldSeats>, seat: u8) -> Outcome {
+        let mut basis = CommandBasis::default();
+        let read = basis.begin();
+        basis.complete(read, &[seat]);
+        let key = basis.attach_to(&IdempotencyKey::new("key", b"POST /holds"));
+        let operation = Operation::RunOnce { key, command: encode(&seat).into() };
+        let commands: Commands = Commands {
+            origin: Origin { node: NodeId(1), incarnation: 1, number: replica.next().0 },
+            identities: vec!["http".to_owned()],
+            entries: vec![Entry { identity: 0, operation }],
+        };
+        let value = Proposal::Commands(commands.encode()).stamped(Time(2), Ballot::ZERO);
+        replica.apply(replica.next(), &value).unwrap().outcomes.remove(0)
+    }
+
+    #[test]
+    fn a_basis_counts_only_after_the_switch_and_expires_with_its_key() {
+        let cases = [
+            (FrameworkVersion::V3, 1, Outcome::Replied(Bytes::new())),
+            (FrameworkVersion::V4, 2, Outcome::Rejected(Rejection::RepeatDiffers)),
+        ];
+        for (version, entries, outcome) in cases {
+            let mut replica = replica_in(version);
+            let first = hold(&mut replica, 4);
+            assert_eq!(hold(&mut replica, 5), outcome);
+            assert_eq!(hold(&mut replica, 4), first);
+            assert_eq!(replica.machine().0, [4]);
+            assert_eq!(replica.key_usage().keys, entries);
+            replica.keys.expire(replica.time().after(replica.key_limits().lifetime));
+            assert!(replica.keys.is_unused());
         }
     }
 }

@@ -1,0 +1,166 @@
+//! Repeated requests to routes that derive their commands from reads, clocks or chance.
+
+use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use actix_web::web::{Path, post};
+use paxos_actors::http::{HttpCallerOf, HttpError, Routes};
+use paxos_actors::{Access, AccessContext, Context, StateMachine};
+use paxos_core::IdempotencyKey;
+use serde::{Deserialize, Serialize};
+
+use super::hold_first_version;
+use crate::own_service::fixtures::web::answer;
+use crate::support::{Cluster, answered};
+
+const KEY: &str = "Idempotency-Key: k\r\n";
+const FORBIDDEN_SEAT: u64 = 0;
+
+const ROUTES: Routes = Routes {
+    add: |config| {
+        config.route("/hold/{way}", post().to(hold));
+    },
+    ..Routes::NONE
+};
+
+/// The held seats.
+#[derive(Default, Serialize, Deserialize)]
+struct BoxOffice(BTreeSet<u64>);
+
+#[derive(Serialize, Deserialize)]
+enum OfficeQuery {
+    Held,
+    Price,
+}
+
+impl StateMachine for BoxOffice {
+    const NAME: &'static str = "box-office";
+    /// A seat and a timestamp.
+    type Command = (u64, u64);
+    type Reply = bool;
+    type Query = OfficeQuery;
+    type Answer = u64;
+
+    fn allows(&self, _: AccessContext<'_>, access: Access<'_, (u64, u64), OfficeQuery>) -> bool {
+        !matches!(access, Access::Command((FORBIDDEN_SEAT, _)))
+    }
+
+    fn apply(&mut self, _: &mut Context<'_>, (seat, _): (u64, u64)) -> bool {
+        self.0.insert(seat)
+    }
+
+    fn query(&self, query: OfficeQuery) -> u64 {
+        match query {
+            OfficeQuery::Held => self.0.len() as u64,
+            OfficeQuery::Price => 20,
+        }
+    }
+}
+
+fn timestamp() -> u64 {
+    static NEXT: AtomicU64 = AtomicU64::new(1000);
+    NEXT.fetch_add(1, Ordering::Relaxed)
+}
+
+async fn hold(caller: HttpCallerOf<BoxOffice>, way: Path<String>) -> Result<String, HttpError> {
+    let command = match way.as_str() {
+        "next" => (caller.query(&OfficeQuery::Held).await? + 1, 0),
+        "next-by-client" => (caller.client().query(&OfficeQuery::Held).await? + 1, 0),
+        "drawn" => {
+            let seat = timestamp();
+            caller.depends_on(seat.to_le_bytes());
+            (seat, 0)
+        }
+        "stamped" => (101, timestamp()),
+        "priced-and-stamped" => (caller.query(&OfficeQuery::Price).await?, timestamp()),
+        "counted" => {
+            caller.query(&OfficeQuery::Held).await?;
+            (102, 0)
+        }
+        "counted-and-stamped" => {
+            caller.query(&OfficeQuery::Held).await?;
+            caller.ignore_reads();
+            (103, timestamp())
+        }
+        "second-choice" => match caller.execute(&(FORBIDDEN_SEAT, 0)).await {
+            Err(error) if error != paxos_net::ClientError::Denied.into() => return Err(error),
+            _ => (104, 0),
+        },
+        _ => return Err(HttpError::invalid("no such way")),
+    };
+    Ok(format!("seat {}: {}", command.0, caller.execute(&command).await?))
+}
+
+/// Runs a command as a node of release 0.3.0 does for `POST /hold/counted`.
+async fn hold_as_old_node(cluster: &Cluster) -> bool {
+    let key = IdempotencyKey::new("k", b"POST /hold/counted ");
+    let client = cluster.embedded(1).with_identity("http");
+    answered(async || client.execute_once_as::<BoxOffice>(key.clone(), &(102, 0)).await).await
+}
+
+#[actix_rt::test]
+async fn another_decision_is_refused_at_each_node_after_a_failover_and_a_restart() {
+    let mut cluster = Cluster::init::<BoxOffice>(3);
+    let mut servers = Vec::new();
+    for node in 1..=3 {
+        servers.push(cluster.serve::<BoxOffice>(node, ROUTES).await);
+    }
+    cluster.transfer_leadership(1).await;
+    assert!(answer(200, servers[0], "POST /hold/next", KEY).await.ends_with("seat 1: true"));
+    for server in &servers {
+        let refusal = answer(422, *server, "POST /hold/next", KEY).await;
+        assert!(refusal.contains(r#""code":"repeat_differs""#), "{refusal}");
+    }
+    cluster.snapshot(1).await;
+    cluster.stop(1).await;
+    answer(422, servers[1], "POST /hold/next", KEY).await;
+    let restarted = cluster.serve::<BoxOffice>(1, ROUTES).await;
+    cluster.transfer_leadership(1).await;
+    answer(422, restarted, "POST /hold/next", KEY).await;
+    answer(400, restarted, "POST /hold/counted", KEY).await;
+    assert_eq!(cluster.query::<BoxOffice>(1, OfficeQuery::Held).await, 1);
+    cluster.stop_all().await;
+}
+
+#[actix_rt::test]
+async fn a_repeat_is_refused_only_if_its_reads_and_its_command_differ() {
+    let mut cluster = Cluster::init::<BoxOffice>(1);
+    let server = cluster.serve::<BoxOffice>(1, ROUTES).await;
+    let ways = [
+        ("next-by-client", 422),
+        ("drawn", 422),
+        ("stamped", 200),
+        ("priced-and-stamped", 200),
+        ("counted", 200),
+        ("counted-and-stamped", 200),
+        ("second-choice", 200),
+    ];
+    for (way, status) in ways {
+        let request = format!("POST /hold/{way}");
+        let key = format!("Idempotency-Key: {way}\r\n");
+        assert!(answer(200, server, &request, &key).await.ends_with("true"), "{way}");
+        let repeat = answer(status, server, &request, &key).await;
+        assert_eq!(repeat.ends_with("true"), status == 200, "{way}: {repeat}");
+    }
+    assert_eq!(cluster.query::<BoxOffice>(1, OfficeQuery::Held).await, ways.len() as u64);
+    cluster.stop_all().await;
+}
+
+#[actix_rt::test]
+async fn a_route_that_reads_finds_the_key_of_an_old_release() {
+    let mut cluster = Cluster::init::<BoxOffice>(1);
+    let server = cluster.serve::<BoxOffice>(1, ROUTES).await;
+    assert!(hold_as_old_node(&cluster).await);
+    assert!(answer(200, server, "POST /hold/counted", KEY).await.ends_with("seat 102: true"));
+    cluster.stop_all().await;
+}
+
+#[actix_rt::test]
+async fn an_old_release_finds_the_key_of_a_route_that_reads_before_the_switch() {
+    let mut cluster = Cluster::init::<BoxOffice>(1);
+    hold_first_version(&cluster);
+    let server = cluster.serve::<BoxOffice>(1, ROUTES).await;
+    assert!(answer(200, server, "POST /hold/counted", KEY).await.ends_with("seat 102: true"));
+    assert!(hold_as_old_node(&cluster).await);
+    cluster.stop_all().await;
+}
