@@ -1,13 +1,13 @@
 //! Notes of several tenants on SQLite, with tokens, an access rule, a route and a leader task.
-//! `TENANT_TOKENS` names the tenant of each token, as in `ada=TOKEN,bob=TOKEN`.
+//! The database has only the hash of each token, so a log or a backup reveals none.
 
-use std::collections::HashMap;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use paxos_actors::http::{Method, web};
+use paxos_actors::http::{HttpLogin, LoginResult, Method, web};
 use paxos_actors::{Access, AccessContext, ClientOf, Context, OnDisk, ServiceRefusal};
 use paxos_sqlite::{QueryContext, SqlReader, SqlService, SqlStore, SqlTransaction, params};
+use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 
 type Service = OnDisk<SqlStore<Notes>>;
@@ -18,6 +18,11 @@ const SCHEMA: &str = "
     CREATE INDEX notes_by_owner ON notes (owner);
     CREATE INDEX notes_by_expiry ON notes (expires);
     CREATE TABLE readers (owner TEXT, reader TEXT, PRIMARY KEY (owner, reader))";
+const TOKENS: &str = "CREATE TABLE tokens (tenant TEXT PRIMARY KEY, sha256 TEXT UNIQUE)";
+const SET_TOKEN: &str =
+    "INSERT INTO tokens VALUES (?, ?) ON CONFLICT (tenant) DO UPDATE SET sha256 = excluded.sha256";
+const TENANT: &str = "SELECT tenant FROM tokens WHERE sha256 = ?";
+const NOTES: &str = "SELECT text FROM notes WHERE owner = ? ORDER BY id DESC LIMIT 100";
 const WRITE: &str = "INSERT INTO notes (owner, text, expires) VALUES (?, ?, unixepoch() + ?)";
 const SHARE: &str = "INSERT OR IGNORE INTO readers VALUES (?, ?)";
 const REVOKE: &str = "DELETE FROM readers WHERE owner = ? AND reader = ?";
@@ -32,31 +37,44 @@ pub(crate) enum Command {
     Share { reader: String },
     Revoke { reader: String },
     Purge,
+    SetToken { tenant: String, sha256: Option<String> },
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) enum Query {
+    Notes { owner: String },
+    Tenant { sha256: String },
 }
 
 impl SqlService for Notes {
     const NAME: &'static str = "tenants";
+    const VERSION: u32 = 2;
     type Command = Command;
     /// The number of changed rows.
     type Reply = u64;
-    /// A tenant. The answer has its newest 100 notes.
-    type Query = String;
+    type Query = Query;
     type Answer = Vec<String>;
 
-    fn migrate(database: &SqlTransaction, _to: u32) -> Result<()> {
-        database.execute(SCHEMA, params![])?;
+    fn migrate(database: &SqlTransaction, to: u32) -> Result<()> {
+        database.execute(if to == 1 { SCHEMA } else { TOKENS }, params![])?;
         Ok(())
+    }
+
+    fn introduced_in(command: &Command) -> u32 {
+        if matches!(command, Command::SetToken { .. }) { 2 } else { 1 }
     }
 
     fn allows(
         database: &SqlReader,
         caller: AccessContext,
-        access: Access<Command, String>,
+        access: Access<Command, Query>,
     ) -> Result<bool> {
         Ok(match (access, caller.user()) {
             (Access::Command(Command::Purge), _) => caller.identity == "app",
+            (Access::Query(Query::Tenant { .. }), _) => caller.identity == "app",
+            (Access::Command(Command::SetToken { .. }), _) => caller.is_admin(),
             (Access::Command(_), Some(_)) => true,
-            (Access::Query(owner), Some(user)) => {
+            (Access::Query(Query::Notes { owner }), Some(user)) => {
                 let sql = "SELECT count(*) FROM readers WHERE owner = ? AND reader = ?";
                 owner == user || database.query_row(sql, params![owner, user], |row| row.get(0))?
             }
@@ -65,7 +83,7 @@ impl SqlService for Notes {
     }
 
     fn adds_data(command: &Command) -> bool {
-        !matches!(command, Command::Revoke { .. } | Command::Purge)
+        !matches!(command, Command::Revoke { .. } | Command::Purge | Command::SetToken { .. })
     }
 
     fn apply(database: &SqlTransaction, context: &mut Context, command: Command) -> Result<u64> {
@@ -80,12 +98,19 @@ impl SqlService for Notes {
             Command::Share { reader } => database.execute(SHARE, params![owner, reader])?,
             Command::Revoke { reader } => database.execute(REVOKE, params![owner, reader])?,
             Command::Purge => database.execute(PURGE, params![])?,
+            Command::SetToken { tenant, sha256 } => {
+                database.execute(SET_TOKEN, params![tenant, sha256])?
+            }
         })
     }
 
-    fn query(database: &SqlReader, _: &QueryContext, owner: String) -> Result<Vec<String>> {
-        let sql = "SELECT text FROM notes WHERE owner = ? ORDER BY id DESC LIMIT 100";
-        Ok(database.query(sql, params![owner], |row| row.get(0))?)
+    fn query(database: &SqlReader, _: &QueryContext, query: Query) -> Result<Vec<String>> {
+        Ok(match query {
+            Query::Notes { owner } => database.query(NOTES, params![owner], |row| row.get(0))?,
+            Query::Tenant { sha256 } => {
+                database.query(TENANT, params![sha256], |row| row.get(0))?
+            }
+        })
     }
 }
 
@@ -98,21 +123,18 @@ async fn purge_expired_notes(client: ClientOf<Service>, _fence: u64) {
     }
 }
 
-fn tenants_by_token() -> HashMap<String, String> {
-    let list = std::env::var("TENANT_TOKENS").unwrap_or_default();
-    let pairs = list.split(',').filter_map(|pair| pair.split_once('='));
-    let pairs = pairs.filter(|(_, token)| !token.is_empty());
-    pairs.map(|(tenant, token)| (token.to_owned(), tenant.to_owned())).collect()
+async fn tenant_of(login: &HttpLogin<'_>, client: ClientOf<Service>) -> LoginResult {
+    let Some(token) = login.bearer_token() else { return Ok(None) };
+    let hash = digest(&SHA256, token.as_bytes());
+    let sha256 = hash.as_ref().iter().map(|byte| format!("{byte:02x}")).collect();
+    Ok(client.query(&Query::Tenant { sha256 }).await?.pop())
 }
 
 fn main() -> ExitCode {
     paxos_app::program::<Service>()
-        .node(|node| {
-            let tenants = tenants_by_token();
-            node.authenticate(move |login| tenants.get(login.bearer_token()?).cloned())
-        })
+        .authenticate_with(tenant_of)
         .route(Method::GET, "/v1/notes/{owner}", async |caller, owner: web::Path<String>| {
-            Ok(web::Json(caller.query(&owner.into_inner()).await?))
+            Ok(web::Json(caller.query(&Query::Notes { owner: owner.into_inner() }).await?))
         })
         .lead(purge_expired_notes)
         .run()

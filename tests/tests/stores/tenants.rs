@@ -13,4 +13,5 @@ fn revocations_and_purges_do_not_count_as_new_data() {
     assert!(Notes::adds_data(&Command::Share { reader: "bob".into() }));
     assert!(!Notes::adds_data(&Command::Revoke { reader: "bob".into() }));
     assert!(!Notes::adds_data(&Command::Purge));
+    assert!(!Notes::adds_data(&Command::SetToken { tenant: "bob".into(), sha256: None }));
 }
