@@ -233,6 +233,7 @@ impl<S: KvService> DiskStateMachine for KvStore<S> {
     const ENCODING: Encoding = S::ENCODING;
     /// For an export and a compaction.
     const SPARE_COPIES: u64 = 2;
+    const DIGESTS_ALL_WRITES: bool = true;
     type Config = KvConfig;
     type View = KvView;
     type Command = S::Command;

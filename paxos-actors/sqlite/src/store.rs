@@ -192,6 +192,7 @@ impl<S: SqlService> DiskStateMachine for SqlStore<S> {
     /// For an export, and the write-ahead log meanwhile.
     const SPARE_COPIES: u64 = 2;
     const HAS_PLAIN_FILES: bool = true;
+    const DIGESTS_ALL_WRITES: bool = true;
     type Config = SqlConfig;
     type View = SqlView;
     type Command = S::Command;

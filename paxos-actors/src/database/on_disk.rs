@@ -88,6 +88,7 @@ impl<D: DiskStateMachine> StateMachine for OnDisk<D> {
     const VERSION: u32 = D::VERSION;
     const ENCODING: Encoding = D::ENCODING;
     const HAS_PLAIN_FILES: bool = D::HAS_PLAIN_FILES;
+    const DIGESTS_ALL_WRITES: bool = D::DIGESTS_ALL_WRITES;
     type Command = D::Command;
     type Reply = D::Reply;
     type Query = D::Query;

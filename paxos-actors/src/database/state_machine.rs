@@ -49,6 +49,9 @@ pub trait DiskStateMachine: Send + Sized + 'static {
     /// [`write_plain_file`](Self::write_plain_file). Its program then has the command `export`, and
     /// `restore` takes such files.
     const HAS_PLAIN_FILES: bool = false;
+    /// Whether it passes each write to [`Context::add_to_digest`], as the ready stores do.
+    #[doc(hidden)]
+    const DIGESTS_ALL_WRITES: bool = false;
 
     /// What [`open`](Self::open) needs, such as the size of a cache. It can differ between nodes,
     /// so it must not change any result. [`NodeBuilder::database`](crate::NodeBuilder::database)

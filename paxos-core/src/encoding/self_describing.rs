@@ -135,7 +135,11 @@ fn decode_stream<T: DeserializeOwned>(from: DecoderInput<'_>) -> Option<(T, Seen
     Some((value, guard.seen()))
 }
 
-fn write_body<T: Serialize + ?Sized>(value: &T, to: impl Write) -> Result<(), EncodingError> {
+/// Only the MessagePack of a value.
+pub(crate) fn write_body<T: Serialize + ?Sized>(
+    value: &T,
+    to: impl Write,
+) -> Result<(), EncodingError> {
     let mut encoder = rmp_serde::Serializer::new(to).with_struct_map().with_human_readable();
     value.serialize(&mut encoder).map_err(EncodingError::about::<T>)
 }

@@ -168,10 +168,6 @@ impl<'a> Context<'a> {
         self.digest = to.digest;
     }
 
-    pub(crate) fn has_changed_since(&self, savepoint: ContextSavepoint) -> bool {
-        self.events.len() != savepoint.events || self.digest != savepoint.digest
-    }
-
     /// A copy that outlives the call.
     pub fn save(&self) -> SavedContext {
         let Context { slot, index, time, version, session, encoding, date, first_number, .. } =

@@ -224,7 +224,7 @@ impl<S: StateMachine> Replica<S> {
     }
 
     fn next_batch_at(&self) -> Option<Time> {
-        if OverdueTimer::of(self).is_some_and(|timer| timer.is_slowed()) {
+        if OverdueTimer::of(self).is_some_and(|timer| timer.is_stuck()) {
             self.own_deadlines().chain([self.next_tick()]).min()
         } else {
             self.next_deadline()
@@ -525,19 +525,12 @@ impl<S: StateMachine> Replica<S> {
         for session in self.sessions.expire(now, idle) {
             self.machine.on_session_end(&mut context, session);
         }
-        let overdue = self.overdue.take();
         for _ in 0..TIMER_CALLS_MAX {
-            let due = self.machine.next_deadline();
-            if due.is_none_or(|due| due > now) {
+            let Some(due) = self.machine.next_deadline().filter(|due| *due <= now) else {
+                self.overdue = None;
                 break;
-            }
-            let before = context.savepoint();
-            self.machine.on_timer(&mut context);
-            let next = self.machine.next_deadline();
-            if next <= due {
-                let has_effects = context.has_changed_since(before);
-                self.overdue =
-                    next.map(|next| OverdueTimer::after_call(overdue, next, now, has_effects));
+            };
+            if self.call_timer(&mut context, due).is_none_or(|next| next <= due) {
                 break;
             }
         }

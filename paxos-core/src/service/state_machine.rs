@@ -220,7 +220,8 @@ pub trait StateMachine: Default + Serialize + DeserializeOwned + Send + 'static 
     /// Called when replicated time has reached [`next_deadline`](Self::next_deadline), before the
     /// commands of the batch that advanced the time. If the call moves the deadline forward and the
     /// new one has passed too, `on_timer` is called again. A deadline that stays in the past causes
-    /// one call per batch, and after 10 s the finding `hook_fails`. Default: does nothing.
+    /// one call per batch. If such a call changes nothing after 10 s, the node reports
+    /// `hook_fails`. Default: does nothing.
     #[allow(deprecated, reason = "a service may implement the old hook")]
     fn on_timer(&mut self, context: &mut Context<'_>) {
         self.wake(context);
@@ -375,6 +376,10 @@ pub trait StateMachine: Default + Serialize + DeserializeOwned + Send + 'static 
     /// Whether its database moves in and out as a plain file.
     #[doc(hidden)]
     const HAS_PLAIN_FILES: bool = false;
+
+    /// Whether it passes each write to [`Context::add_to_digest`], as the ready stores do.
+    #[doc(hidden)]
+    const DIGESTS_ALL_WRITES: bool = false;
 
     /// Asks the rule. A node implements it, to name the command if the rule fails.
     #[doc(hidden)]

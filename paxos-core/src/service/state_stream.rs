@@ -2,6 +2,8 @@
 
 use std::io::{self, BufWriter, Read, Write};
 
+use twox_hash::XxHash3_64;
+
 use crate::encoding::stream::{self, BUFFER_BYTES, CountingWriter};
 use crate::encoding::survey::Survey;
 use crate::encoding::{compact, self_describing};
@@ -57,6 +59,23 @@ impl<'a, S: StateMachine> StateEncoder<'a, S> {
         output.into_inner()?;
         Ok(counter.bytes)
     }
+}
+
+/// A hash of the encoded state; `None` if that exceeds `bytes_max`. It takes no survey, which would
+/// visit all of a large state.
+pub(super) fn hash_if_small<S: StateMachine>(state: &S, bytes_max: usize) -> Option<u64> {
+    let mut bytes = vec![0u8; bytes_max];
+    let mut free = bytes.as_mut_slice();
+    let mut output = BufWriter::new(&mut free as &mut dyn Write);
+    let written = if const { S::ENCODING.is_compact() } {
+        compact::write(state, &mut output)
+    } else {
+        self_describing::write_body(state, &mut output)
+    };
+    written.ok()?;
+    output.into_inner().ok()?;
+    let length = bytes_max - free.len();
+    Some(XxHash3_64::oneshot(&bytes[..length]))
 }
 
 /// Decodes a state of at most `length` bytes, which has the encoding of its service. `None` if only

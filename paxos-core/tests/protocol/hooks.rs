@@ -86,6 +86,7 @@ impl StateMachine for Lock {
 
 const ADA: &str = "client/ada";
 const IDLE: u64 = 100;
+const SECOND: u64 = 1_000_000;
 
 fn new() -> Replica<Lock> {
     let membership = Membership::of_voters([(NodeId(1), "n1:1".to_owned())]).unwrap();
@@ -199,16 +200,50 @@ fn a_deadline_that_stays_in_the_past_causes_one_timer_call_per_batch() {
     }
 }
 
+/// Counts the calls of its timer, and never moves the deadline.
+#[derive(Default, Serialize, Deserialize)]
+struct PortionedWork(u64);
+
+impl StateMachine for PortionedWork {
+    const NAME: &'static str = "portions";
+    type Command = ();
+    type Reply = ();
+    type Query = ();
+    type Answer = ();
+
+    fn apply(&mut self, _: &mut Context<'_>, (): ()) {}
+
+    fn query(&self, (): ()) {}
+
+    fn next_deadline(&self) -> Option<Time> {
+        Some(Time(7))
+    }
+
+    fn on_timer(&mut self, _: &mut Context<'_>) {
+        self.0 += 1;
+    }
+}
+
 #[test]
-fn an_overdue_timer_that_publishes_keeps_its_pace_for_five_minutes() {
-    const SECOND: u64 = 1_000_000;
+fn an_overdue_timer_that_changes_the_state_keeps_its_pace() {
+    let mut replica = Replica::<PortionedWork>::new(new().configurations().clone());
+    for seconds in [1, 11, 12, 400, 100_000] {
+        replica.apply(replica.next(), &empty(1, seconds * SECOND)).unwrap();
+        let report = LocalMessage::ServiceDeadline { next: replica.next(), at: Some(Time(7)) };
+        assert_eq!(replica.report_deadline(), Some(report));
+    }
+    assert_eq!(replica.machine().0, 5);
+}
+
+#[test]
+fn an_overdue_timer_that_only_publishes_slows_down_after_ten_seconds() {
     let membership = Membership::of_voters([(NodeId(1), "n1:1".to_owned())]).unwrap();
     let sessions = SessionLimits { max: 3, idle: Duration::from_secs(3600) };
     let mut replica = Replica::new(Configurations::genesis(Membership { sessions, ..membership }));
     let hold = run(1, 1, &LockCommand::Hold(2));
     let keep = run(1, 2, &LockCommand::KeepDeadline);
     apply(&mut replica, &batch(1, 5, vec![Operation::Open, hold, keep]));
-    for (seconds, wanted) in [(1, 7), (300, 7), (301, 302 * SECOND), (302, 303 * SECOND)] {
+    for (seconds, wanted) in [(1, 7), (10, 7), (11, 12 * SECOND), (12, 13 * SECOND)] {
         assert_eq!(topics(&apply(&mut replica, &empty(1, seconds * SECOND))), ["timer"]);
         let report = LocalMessage::ServiceDeadline { next: replica.next(), at: Some(Time(wanted)) };
         assert_eq!(replica.report_deadline(), Some(report));

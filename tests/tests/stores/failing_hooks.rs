@@ -16,7 +16,7 @@ use crate::sql_services::{Notes, texts};
 
 const REASON: &str = "seat A4 is unknown";
 
-/// A command names the hook that fails from then on.
+/// A command names the hook that fails from then on. After `portions`, the timer keeps writing.
 struct BrokenHook;
 
 type OnKeys = OnDisk<KvStore<BrokenHook>>;
@@ -45,10 +45,14 @@ impl KvService for BrokenHook {
     }
 
     fn next_deadline(keys: &KvReader) -> Result<Option<Time>, ServiceRefusal> {
-        Ok(is_broken(keys, "on_timer")?.then_some(Time(1)))
+        let is_due = is_broken(keys, "on_timer")? || is_broken(keys, "portions")?;
+        Ok(is_due.then_some(Time(1)))
     }
 
-    fn on_timer(keys: &mut KvTransaction, _: &mut Context) -> Result<(), ServiceRefusal> {
+    fn on_timer(keys: &mut KvTransaction, context: &mut Context) -> Result<(), ServiceRefusal> {
+        if is_broken(keys, "portions")? {
+            return keys.put("done", context.slot.to_string());
+        }
         keys.delete("broken");
         Err(ServiceRefusal::new(REASON))
     }
@@ -130,6 +134,19 @@ fn a_timer_that_keeps_failing_is_reported_and_slows_down() {
 
         admin.execute_as::<OnKeys>(&"none".to_owned()).await.unwrap();
         assert_eq!(finding_after(2, &admin).await, None);
+    });
+}
+
+#[test]
+fn a_timer_that_writes_in_portions_is_neither_reported_nor_slowed() {
+    in_virtual_time(async {
+        let (_cluster, admin) = start::<OnKeys>();
+        admin.execute_as::<OnKeys>(&"portions".to_owned()).await.unwrap();
+        assert_eq!(finding_after(12, &admin).await, None);
+        let before = admin.read_index().await.unwrap();
+        assert_eq!(finding_after(2, &admin).await, None);
+        let slots = admin.read_index().await.unwrap().0 - before.0;
+        assert!(slots > 10, "{slots} slots in 2 s");
     });
 }
 

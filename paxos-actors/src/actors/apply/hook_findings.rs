@@ -1,5 +1,7 @@
 //! The findings about hooks of the service that keep failing.
 
+use std::time::Duration;
+
 use paxos_core::NodeId;
 use paxos_net::{HealthFinding, Severity, Symptom};
 
@@ -8,6 +10,9 @@ use crate::runtime::service::AnyReplica;
 
 /// A correction within the same version would make the replicas differ.
 const ADVICE: &str = "correct the service in a new `VERSION`";
+
+/// A timer that may still make progress causes a warning when it has been overdue for this long.
+const PORTIONS_TIME_MAX: Duration = Duration::from_secs(3600);
 
 /// At most one finding for each hook.
 pub(super) fn of(replica: &mut dyn AnyReplica, node: NodeId) -> Vec<HealthFinding> {
@@ -36,14 +41,18 @@ pub(super) fn of(replica: &mut dyn AnyReplica, node: NodeId) -> Vec<HealthFindin
         findings.push(finding);
     }
     if let Some(timer) = overdue
-        && timer.is_stuck()
+        && (timer.is_stuck() || timer.duration() >= PORTIONS_TIME_MAX)
     {
         let text = format!(
             "`on_timer` has left its deadline in the past for {} s, so later timers may wait. It \
              must move or clear the deadline: {ADVICE}",
             timer.duration().as_secs()
         );
-        findings.push(HealthFinding::new(Symptom::HookFails, Some(node), text));
+        let mut finding = HealthFinding::new(Symptom::HookFails, Some(node), text);
+        if !timer.is_stuck() {
+            finding.severity = Severity::Warning;
+        }
+        findings.push(finding);
     }
     findings
 }

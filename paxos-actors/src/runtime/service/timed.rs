@@ -32,6 +32,7 @@ impl<S: StateMachine> StateMachine for Timed<S> {
     const NAME: &'static str = S::NAME;
     const VERSION: u32 = S::VERSION;
     const ENCODING: Encoding = S::ENCODING;
+    const DIGESTS_ALL_WRITES: bool = S::DIGESTS_ALL_WRITES;
     type Command = S::Command;
     type Reply = S::Reply;
     type Query = S::Query;
