@@ -1,11 +1,13 @@
 //! The sender of an HTTP request, for handlers.
 
 use std::future::{Ready, ready};
+use std::rc::Rc;
 use std::str::FromStr;
 
 use actix_web::dev::{Payload, ServiceResponse};
 use actix_web::http::header::{HeaderName, HeaderValue};
 use actix_web::{FromRequest, HttpMessage, HttpRequest, web};
+use paxos_core::internal::CommandBasis;
 use paxos_core::{FrameworkVersion, IdempotencyKey, NodeId, ReadLevel, Rejection, StateMachine};
 use paxos_net::internal::SharedBasis;
 use paxos_net::{Client, ClientError, Read};
@@ -58,9 +60,16 @@ pub struct HttpCaller {
     /// `None` for a caller without a name.
     identity: Option<String>,
     pub(super) request: HttpRequest,
-    /// The number of commands that have run under the key of the request.
+    /// `None` for a request without a key.
+    progress: Option<Rc<KeyProgress>>,
+}
+
+/// What a request has done under its key. All its callers share this: otherwise, the command of a
+/// handler would get the reply to that of an extractor.
+#[derive(Default)]
+struct KeyProgress {
+    /// The number of commands that have a stored reply.
     commands: Mutex<u32>,
-    /// What the handler has read, if the request has a key.
     basis: SharedBasis,
 }
 
@@ -101,13 +110,14 @@ impl HttpCaller {
         &self,
         command: &S::Command,
     ) -> Result<S::Reply, HttpError> {
-        let Some(header) = self.header(IDEMPOTENCY_KEY)? else {
+        let Some((header, progress)) = self.header(IDEMPOTENCY_KEY)?.zip(self.progress.as_ref())
+        else {
             return Ok(self.client.execute_as::<S>(command).await?);
         };
-        let mut commands = self.commands.lock().await;
+        let mut commands = progress.commands.lock().await;
         let version = self.server.router.upkeep.status().required;
         let mut result = Err(ClientError::Rejected(Rejection::KeyReused));
-        for key in self.key_forms(header, *commands, version)? {
+        for key in self.key_forms(header, *commands, progress.basis.current(), version)? {
             result = self.client.execute_or_replay_as::<S>(key, command).await;
             if !matches!(result, Err(ClientError::Rejected(Rejection::KeyReused))) {
                 break;
@@ -116,7 +126,7 @@ impl HttpCaller {
         let is_key_used = match &result {
             Ok(_) => true,
             // Older releases do not count a command that has failed.
-            Err(error) => version >= FrameworkVersion::V4 && is_stored(error),
+            Err(error) => version >= FrameworkVersion::V4 && is_stored_refusal(error),
         };
         if is_key_used {
             *commands += 1;
@@ -131,14 +141,18 @@ impl HttpCaller {
     /// Treats a value from elsewhere like the answer to a query: a repeat with another value and
     /// another command gets status 422 from [`HttpCaller::execute`].
     pub fn depends_on(&self, value: impl AsRef<[u8]>) {
-        let add_to_basis = self.basis.begin();
-        add_to_basis(value.as_ref());
+        if let Some(progress) = &self.progress {
+            let add_to_basis = progress.basis.begin();
+            add_to_basis(value.as_ref());
+        }
     }
 
     /// Declares that the reads so far do not select the following commands. A repeat then gets
     /// their stored replies, whatever it has read and sends.
     pub fn ignore_reads(&self) {
-        self.basis.clear();
+        if let Some(progress) = &self.progress {
+            progress.basis.clear();
+        }
     }
 
     /// Whether [`HttpCaller::execute`] has returned the stored reply of an earlier attempt. Such a
@@ -194,13 +208,13 @@ impl HttpCaller {
         &self,
         header: &str,
         number: u32,
+        basis: CommandBasis,
         version: FrameworkVersion,
     ) -> Result<Vec<IdempotencyKey>, HttpError> {
         let url = self.request.uri().to_string();
         let short_url = without_cache_buster(&self.request);
         let short = self.key(header, number, &short_url)?;
         let whole = if url == short_url { short.clone() } else { self.key(header, number, &url)? };
-        let basis = self.basis.current();
         let with_basis = basis.attach_to(&short);
         let mut forms = if version >= FrameworkVersion::V4 && !basis.is_empty() {
             vec![with_basis, short, whole]
@@ -254,23 +268,28 @@ impl FromRequest for HttpCaller {
             Some(identity) => server.client_of(identity),
             None => server.client.clone(),
         };
-        let basis = SharedBasis::default();
-        if request.headers().contains_key(IDEMPOTENCY_KEY) {
-            client = basis.observe(client);
+        let progress = KeyProgress::of(request);
+        if let Some(progress) = &progress {
+            client = progress.basis.observe(client);
         }
-        let request = request.clone();
-        ready(Ok(HttpCaller { server, client, identity, request, commands: Mutex::new(0), basis }))
+        ready(Ok(HttpCaller { server, client, identity, request: request.clone(), progress }))
     }
 }
 
-/// Whether the error is the stored reply of a key, so that the next command needs another key.
-fn is_stored(error: &ClientError) -> bool {
-    matches!(
-        error,
-        ClientError::RefusedByService(_)
-            | ClientError::Denied
-            | ClientError::Dropped
-            | ClientError::ReplyLost(_)
-            | ClientError::Undecodable(_)
-    )
+impl KeyProgress {
+    fn of(request: &HttpRequest) -> Option<Rc<Self>> {
+        if !request.headers().contains_key(IDEMPOTENCY_KEY) {
+            return None;
+        }
+        let mut extensions = request.extensions_mut();
+        let progress = extensions.get::<Rc<Self>>().cloned().unwrap_or_default();
+        extensions.insert(progress.clone());
+        Some(progress)
+    }
+}
+
+/// Whether the command has used up its key without an effect. A command with a lost reply has had
+/// its effect, so it keeps its key: a handler may send it again.
+fn is_stored_refusal(error: &ClientError) -> bool {
+    matches!(error, ClientError::RefusedByService(_) | ClientError::Denied | ClientError::Dropped)
 }

@@ -10,19 +10,22 @@
 //! | bits | content |
 //! |---|---|
 //! | 0 to 15 | those of the plain hash |
-//! | 16 to 39 | a mark |
-//! | 40 to 63 | a hash of the request and the basis |
+//! | 16 to 31 | a mark |
+//! | 32 to 63 | a hash of the request and the basis |
 //!
 //! The table of keys compares bits 0 to 31, so a release that replays a backup runs the same
-//! commands. A plain hash that has the mark by chance is equal in all attempts, and always passes.
+//! commands. Another request with another command is rejected unless 48 bits are equal.
+//!
+//! One plain hash in 65,536 has the mark by chance. Its keys take a second entry in the table, but
+//! their repeats always pass, because the hash is equal in all attempts.
 
 use twox_hash::XxHash3_64;
 
 use crate::base::ids::IdempotencyKey;
 
 const REQUEST_MASK: u64 = 0xffff;
-const MARK_MASK: u64 = 0x00ff_ffff << 16;
-const MARK: u64 = 0x00b3_9de7 << 16;
+const MARK_MASK: u64 = 0xffff << 16;
+const MARK: u64 = 0x9de7 << 16;
 const BASIS_MASK: u64 = !(REQUEST_MASK | MARK_MASK);
 
 /// A hash of the inputs from which a route derives its commands.

@@ -19,6 +19,7 @@ const FORBIDDEN_SEAT: u64 = 0;
 const ROUTES: Routes = Routes {
     add: |config| {
         config.route("/hold/{way}", post().to(hold));
+        config.route("/pair", post().to(hold_pair));
     },
     ..Routes::NONE
 };
@@ -91,6 +92,13 @@ async fn hold(caller: HttpCallerOf<BoxOffice>, way: Path<String>) -> Result<Stri
     Ok(format!("seat {}: {}", command.0, caller.execute(&command).await?))
 }
 
+async fn hold_pair(
+    first: HttpCallerOf<BoxOffice>,
+    second: HttpCallerOf<BoxOffice>,
+) -> Result<String, HttpError> {
+    Ok(format!("{} {}", first.execute(&(1, 0)).await?, second.execute(&(2, 0)).await?))
+}
+
 /// Runs a command as a node of release 0.3.0 does for `POST /hold/counted`.
 async fn hold_as_old_node(cluster: &Cluster) -> bool {
     let key = IdempotencyKey::new("k", b"POST /hold/counted ");
@@ -143,6 +151,17 @@ async fn a_repeat_is_refused_only_if_its_reads_and_its_command_differ() {
         assert_eq!(repeat.ends_with("true"), status == 200, "{way}: {repeat}");
     }
     assert_eq!(cluster.query::<BoxOffice>(1, OfficeQuery::Held).await, ways.len() as u64);
+    cluster.stop_all().await;
+}
+
+#[actix_rt::test]
+async fn two_callers_of_one_request_each_run_their_command() {
+    let mut cluster = Cluster::init::<BoxOffice>(1);
+    let server = cluster.serve::<BoxOffice>(1, ROUTES).await;
+    for _ in 0..2 {
+        assert!(answer(200, server, "POST /pair", KEY).await.ends_with("true true"));
+        assert_eq!(cluster.query::<BoxOffice>(1, OfficeQuery::Held).await, 2);
+    }
     cluster.stop_all().await;
 }
 
