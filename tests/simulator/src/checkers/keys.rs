@@ -1,5 +1,6 @@
 //! A command with an idempotency key runs at most once, however late a copy of it is chosen. Each
-//! other copy gets its reply, or a rejection that admits that it may have run.
+//! other copy gets its reply, or a rejection that admits that it may have run. A repeat is
+//! rejected as another decision exactly if both its reads and its command differ.
 
 use std::collections::BTreeMap;
 
@@ -9,12 +10,20 @@ use paxos_core::{Operation, Outcome, Rejection, SessionId};
 /// Checks the commands with a key, in the order of the log. No client uses a key twice.
 #[derive(Debug, Default)]
 pub struct Keys {
-    /// The outcome for each client and key.
-    runs: BTreeMap<(String, String), Outcome>,
+    /// The attempt that has run, for each client and key.
+    runs: BTreeMap<(String, String), KeyedAttempt>,
     /// A command in a session that is checked in the same way, and its outcome once it has run.
     in_session: Option<((SessionId, u64), Option<Outcome>)>,
     repeats: u64,
     refused_copies: u64,
+}
+
+#[derive(Debug)]
+struct KeyedAttempt {
+    /// The hash of the request and its reads.
+    request: u64,
+    command: Vec<u8>,
+    outcome: Outcome,
 }
 
 impl Keys {
@@ -37,10 +46,15 @@ impl Keys {
         let Some(commands) = Commands::<&[u8]>::decode(batch) else { return Ok(()) };
         for (index, (entry, outcome)) in commands.entries.iter().zip(outcomes).enumerate() {
             match &entry.operation {
-                Operation::RunOnce { key, .. } => {
+                Operation::RunOnce { key, command } => {
+                    let attempt = KeyedAttempt {
+                        request: key.request(),
+                        command: command.to_vec(),
+                        outcome: outcome.clone(),
+                    };
                     let identity = commands.identities[entry.identity as usize].clone();
                     let key = (identity, key.text().to_owned());
-                    self.with_key(key, outcome, replayed.contains(&index))?;
+                    self.with_key(key, attempt, replayed.contains(&index))?;
                 }
                 Operation::Run { session, sequence, .. } => {
                     self.with_request_id((*session, *sequence), outcome)?;
@@ -74,16 +88,24 @@ impl Keys {
     fn with_key(
         &mut self,
         key: (String, String),
-        outcome: &Outcome,
+        attempt: KeyedAttempt,
         is_replayed: bool,
     ) -> Result<(), String> {
-        match (self.runs.get(&key), outcome) {
-            (Some(first), _) if is_replayed && first == outcome => self.repeats += 1,
+        let first = self.runs.get(&key);
+        let differs = first.is_some_and(|first| {
+            first.request != attempt.request && first.command != attempt.command
+        });
+        match (first, &attempt.outcome) {
+            (_, Outcome::Rejected(Rejection::RepeatDiffers)) if differs => {}
+            (_, Outcome::Replied(_)) if differs => {
+                return Err(format!("keys: another decision under {key:?} gets a reply"));
+            }
+            (Some(first), outcome) if is_replayed && first.outcome == *outcome => self.repeats += 1,
             (Some(_), Outcome::Rejected(why)) => return self.refused(why),
             (Some(_), _) => return Err(format!("keys: {key:?} runs again")),
             (None, Outcome::Rejected(_)) => {}
             (None, _) if is_replayed => return Err(format!("keys: the new {key:?} does not run")),
-            (None, _) => drop(self.runs.insert(key, outcome.clone())),
+            (None, _) => drop(self.runs.insert(key, attempt)),
         }
         Ok(())
     }

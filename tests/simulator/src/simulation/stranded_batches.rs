@@ -4,9 +4,10 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use paxos_core::internal::CommandBasis;
 use paxos_core::{
-    Envelope, ExtendedEntry, IdempotencyKey, KeyLimits, KeyLimitsChange, LocalMessage, NodeId,
-    Operation, Proposal,
+    Envelope, ExtendedEntry, FrameworkVersion, IdempotencyKey, KeyLimits, KeyLimitsChange,
+    LocalMessage, NodeId, Operation, Proposal,
 };
 use paxos_machines::partitions::{Shape, cut_links};
 
@@ -28,6 +29,18 @@ fn command() -> Bytes {
 
 fn with_key(key: &str) -> Operation {
     Operation::RunOnce { key: IdempotencyKey::new(key, &command()), command: command() }
+}
+
+/// A route reads, and then adds. Its repeats differ in the read, the command or both.
+fn attempts_of_route(key: &str) -> [Operation; 4] {
+    let key = IdempotencyKey::new(&format!("{key} after a read"), b"");
+    [(1u8, 1u64), (2, 2), (2, 1), (1, 2)].map(|(answer, amount)| {
+        let mut basis = CommandBasis::default();
+        let read = basis.begin();
+        basis.complete(read, &[answer]);
+        let command = postcard::to_stdvec(&amount).expect("plain data always encodes");
+        Operation::RunOnce { key: basis.attach_to(&key), command: Bytes::from(command) }
+    })
 }
 
 impl World<'_> {
@@ -98,7 +111,11 @@ impl World<'_> {
 
     fn run_with_key(&mut self, key: &str) -> Result<(), String> {
         let Some(leader) = self.wait_for(STEP_MAX, Self::serving_leader)? else { return Ok(()) };
-        self.propose(leader, IDENTITY, vec![with_key(key)])?;
+        let mut operations = vec![with_key(key)];
+        if self.running[&leader].replica.framework_version() >= FrameworkVersion::V4 {
+            operations.extend(attempts_of_route(key));
+        }
+        self.propose(leader, IDENTITY, operations)?;
         self.wait_for(STEP_MAX, |world| world.keys.has_run(IDENTITY, key).then_some(())).map(drop)
     }
 
