@@ -1,5 +1,6 @@
 //! Notes of several tenants on SQLite, with tokens, an access rule, a route and a leader task.
 //! The database has only the hash of each token, so a log or a backup reveals none.
+//! `TENANT_TOKENS` can name further tokens, as in `ada=TOKEN,bob=TOKEN`.
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -40,19 +41,14 @@ pub(crate) enum Command {
     SetToken { tenant: String, sha256: Option<String> },
 }
 
-#[derive(Serialize, Deserialize)]
-pub(crate) enum Query {
-    Notes { owner: String },
-    Tenant { sha256: String },
-}
-
 impl SqlService for Notes {
     const NAME: &'static str = "tenants";
     const VERSION: u32 = 2;
     type Command = Command;
     /// The number of changed rows.
     type Reply = u64;
-    type Query = Query;
+    /// A tenant, for its newest 100 notes. From `app`: the hash of a token, for its tenant.
+    type Query = String;
     type Answer = Vec<String>;
 
     fn migrate(database: &SqlTransaction, to: u32) -> Result<()> {
@@ -67,14 +63,14 @@ impl SqlService for Notes {
     fn allows(
         database: &SqlReader,
         caller: AccessContext,
-        access: Access<Command, Query>,
+        access: Access<Command, String>,
     ) -> Result<bool> {
         Ok(match (access, caller.user()) {
             (Access::Command(Command::Purge), _) => caller.identity == "app",
-            (Access::Query(Query::Tenant { .. }), _) => caller.identity == "app",
+            (Access::Query(_), None) => caller.identity == "app",
             (Access::Command(Command::SetToken { .. }), _) => caller.is_admin(),
             (Access::Command(_), Some(_)) => true,
-            (Access::Query(Query::Notes { owner }), Some(user)) => {
+            (Access::Query(owner), Some(user)) => {
                 let sql = "SELECT count(*) FROM readers WHERE owner = ? AND reader = ?";
                 owner == user || database.query_row(sql, params![owner, user], |row| row.get(0))?
             }
@@ -104,13 +100,13 @@ impl SqlService for Notes {
         })
     }
 
-    fn query(database: &SqlReader, _: &QueryContext, query: Query) -> Result<Vec<String>> {
-        Ok(match query {
-            Query::Notes { owner } => database.query(NOTES, params![owner], |row| row.get(0))?,
-            Query::Tenant { sha256 } => {
-                database.query(TENANT, params![sha256], |row| row.get(0))?
-            }
-        })
+    fn query(database: &SqlReader, context: &QueryContext, key: String) -> Result<Vec<String>> {
+        let sql = match context.caller().identity {
+            "app" if context.version < 2 => return Ok(Vec::new()),
+            "app" => TENANT,
+            _ => NOTES,
+        };
+        Ok(database.query(sql, params![key], |row| row.get(0))?)
     }
 }
 
@@ -123,18 +119,26 @@ async fn purge_expired_notes(client: ClientOf<Service>, _fence: u64) {
     }
 }
 
+fn sha256(token: &str) -> String {
+    digest(&SHA256, token.as_bytes()).as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
 async fn tenant_of(login: &HttpLogin<'_>, client: ClientOf<Service>) -> LoginResult {
     let Some(token) = login.bearer_token() else { return Ok(None) };
-    let hash = digest(&SHA256, token.as_bytes());
-    let sha256 = hash.as_ref().iter().map(|byte| format!("{byte:02x}")).collect();
-    Ok(client.query(&Query::Tenant { sha256 }).await?.pop())
+    let hash = sha256(token);
+    let list = std::env::var("TENANT_TOKENS").unwrap_or_default();
+    let mut pairs = list.split(',').filter_map(|pair| pair.split_once('='));
+    match pairs.rfind(|(_, listed)| !listed.is_empty() && sha256(listed) == hash) {
+        Some((tenant, _)) => Ok(Some(tenant.to_owned())),
+        None => Ok(client.query(&hash).await?.pop()),
+    }
 }
 
 fn main() -> ExitCode {
     paxos_app::program::<Service>()
         .authenticate_with(tenant_of)
         .route(Method::GET, "/v1/notes/{owner}", async |caller, owner: web::Path<String>| {
-            Ok(web::Json(caller.query(&Query::Notes { owner: owner.into_inner() }).await?))
+            Ok(web::Json(caller.query(&owner.into_inner()).await?))
         })
         .lead(purge_expired_notes)
         .run()
