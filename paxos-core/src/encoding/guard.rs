@@ -349,7 +349,10 @@ impl<'g, 'a, 'de, A: EnumAccess<'de>> EnumAccess<'de> for Guarded<'g, 'a, 'de, A
         self,
         seed: S,
     ) -> Result<(S::Value, Self::Variant), Self::Error> {
-        let (name, variant) = self.inner.variant_seed(seed).map_err(NotedError)?;
+        // The errors of the seed must be noted, but the name is no content.
+        let uncounted = DecodeGuard::new(self.guard.depth_max, &[]);
+        let (name, variant) =
+            self.inner.variant_seed(uncounted.around(seed)).map_err(NotedError)?;
         Ok((name, self.guard.around(variant)))
     }
 }

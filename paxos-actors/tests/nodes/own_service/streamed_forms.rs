@@ -1,12 +1,13 @@
 //! A streamed snapshot has the bytes and the checks of a whole one.
 
 use std::collections::BTreeMap;
-use std::fmt::Debug;
+use std::fmt::{self, Debug};
 use std::io::Cursor;
 
+use bytes::Bytes;
 use paxos_core::internal::{SnapshotEncoder, read_snapshot};
 use paxos_core::{Context, Encoding, Replica, RestoreError, StateMachine};
-use serde::de::DeserializeOwned;
+use serde::de::{DeserializeOwned, EnumAccess, Error, VariantAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::json;
 
@@ -93,13 +94,68 @@ macro_rules! types {
 
 types! {
     struct Borrowing(#[serde(deserialize_with = "borrow")] String);
-    #[serde(untagged)] enum Host { Known(Borrowing), Other(String) }
+    struct Visited(#[serde(deserialize_with = "visit")] String);
+    struct VisitedBytes(#[serde(deserialize_with = "visit_or_default")] Bytes);
+    struct Unwrapping(#[serde(deserialize_with = "borrow_or_panic")] String);
+    struct Named(#[serde(deserialize_with = "variant_or_default")] String);
+    #[serde(untagged)] enum Host<T> { Known(T), Other(String) }
+    #[serde(untagged)] enum Shape { Name(String), Circle { radius: u8 }, Label { text: String } }
     #[serde(tag = "type")] enum Before { Job { id: u8 } }
     #[serde(tag = "type")] enum After { Job { id: u8, #[serde(default)] tries: u8 } }
 }
 
 fn borrow<'de, D: Deserializer<'de>>(from: D) -> Result<String, D::Error> {
     <&str>::deserialize(from).map(str::to_owned)
+}
+
+/// Refuses a copied string with the error of serde, and copied bytes with its own.
+struct OnlyLent;
+
+impl<'de> Visitor<'de> for OnlyLent {
+    type Value = String;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a name")
+    }
+
+    fn visit_borrowed_str<E: Error>(self, text: &'de str) -> Result<String, E> {
+        Ok(text.to_owned())
+    }
+
+    fn visit_borrowed_bytes<E: Error>(self, bytes: &'de [u8]) -> Result<String, E> {
+        Ok(String::from_utf8_lossy(bytes).into_owned())
+    }
+
+    fn visit_bytes<E: Error>(self, _: &[u8]) -> Result<String, E> {
+        Err(E::custom("a copy"))
+    }
+
+    fn visit_enum<A: EnumAccess<'de>>(self, from: A) -> Result<String, A::Error> {
+        let (name, variant) = from.variant::<&str>()?;
+        variant.unit_variant().map(|()| name.to_owned())
+    }
+}
+
+fn visit<'de, D: Deserializer<'de>>(from: D) -> Result<String, D::Error> {
+    from.deserialize_str(OnlyLent)
+}
+
+fn visit_or_default<'de, D: Deserializer<'de>>(from: D) -> Result<Bytes, D::Error> {
+    from.deserialize_bytes(OnlyLent).or_else(use_default).map(Bytes::from)
+}
+
+fn variant_or_default<'de, D: Deserializer<'de>>(from: D) -> Result<String, D::Error> {
+    from.deserialize_enum("Named", &["ada"], OnlyLent).or_else(use_default)
+}
+
+/// It is as long as the stored name, so only the error shows the difference.
+fn use_default<E>(_: E) -> Result<String, E> {
+    Ok("bob".to_owned())
+}
+
+fn borrow_or_panic<'de, D: Deserializer<'de>>(from: D) -> Result<String, D::Error> {
+    // The check of types may cause other errors.
+    borrow(from).inspect_err(|error| assert!(!error.to_string().contains("\"ada\""), "{error}"))
 }
 
 fn replica_with<S: StateMachine>(command: S::Command) -> Replica<S> {
@@ -140,7 +196,7 @@ fn assert_streams_in_each_layout<S: StateMachine<Command: Clone>>(command: S::Co
 #[test]
 fn a_streamed_snapshot_has_the_same_bytes() {
     let map = BTreeMap::from([("x".repeat(300), 0.5)]);
-    assert_streams_in_each_layout::<List<_, false>>((map, 'ü', bytes::Bytes::from("bytes")));
+    assert_streams_in_each_layout::<List<_, false>>((map, 'ü', Bytes::from("bytes")));
     assert_streams_in_each_layout::<List<_, true>>(Some(json!({ "x".repeat(300): [null, 1] })));
     assert_streams(&replica_with::<List<_, true>>(Some(json!(null))));
 }
@@ -164,6 +220,20 @@ fn a_type_that_must_borrow_needs_the_whole_snapshot() {
     check::<_, false>(Borrowing("ada".to_owned()));
     // From a stream, serde would decode the other variant without an error.
     check::<_, true>(Host::Known(Borrowing("ada".to_owned())));
+    check::<_, true>(Host::Known(Visited("ada".to_owned())));
+    check::<_, false>(VisitedBytes(Bytes::from("ada")));
+    check::<_, true>(Named("ada".to_owned()));
+    check::<_, true>(Unwrapping("ada".to_owned()));
+}
+
+#[test]
+fn an_untagged_enum_that_refuses_no_string_is_streamed() {
+    let shapes = vec![
+        Shape::Name("ada".to_owned()),
+        Shape::Circle { radius: 1 },
+        Shape::Label { text: "bob".to_owned() },
+    ];
+    assert_streams(&replica_with::<List<_, true>>(shapes));
 }
 
 #[test]
