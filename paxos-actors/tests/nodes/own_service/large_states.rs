@@ -5,11 +5,12 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread::{self, ThreadId};
 use std::{fmt, fs};
 
-use paxos_core::{Context, Encoding, ReadLevel, StateMachine};
+use paxos_core::{Context, Encoding, NodeId, ReadLevel, StateMachine};
 use serde::de::{Error, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::fixtures::Cluster;
+use crate::support::until;
 
 /// The number of states on the node that counts them.
 static COPIES: AtomicUsize = AtomicUsize::new(0);
@@ -133,5 +134,45 @@ async fn a_damaged_large_snapshot_is_replaced_by_the_live_state() {
     assert!(!newest.exists());
     cluster.restart::<Uncounted>(1).await;
     assert_eq!(cluster.read::<Uncounted>(1, ()).await.0, 2);
+    cluster.stop_all().await;
+}
+
+/// The segment of node 1 that contains this text, and the offset in it.
+fn find_in_log(cluster: &Cluster, text: &str) -> Option<(fs::File, u64)> {
+    let files = fs::read_dir(cluster.folder(1).join("data")).unwrap();
+    let paths = files.map(|file| file.unwrap().path());
+    paths.filter(|path| path.extension().is_some_and(|end| end == "seg")).find_map(|path| {
+        let bytes = fs::read(&path).ok()?;
+        let offset = bytes.windows(text.len()).position(|part| part == text.as_bytes())?;
+        Some((fs::File::options().write(true).open(path).unwrap(), offset as u64))
+    })
+}
+
+#[actix_rt::test]
+async fn the_live_state_is_saved_if_the_log_cannot_be_replayed() {
+    let mut cluster = Cluster::init::<Uncounted>(1);
+    fs::write(cluster.folder(1).join("settings.toml"), "log_memory_bytes = 0").unwrap();
+    cluster.restart::<Uncounted>(1).await;
+    run_and_save(&cluster, &[1]).await;
+    // No further snapshot is being written after a restart.
+    cluster.restart::<Uncounted>(1).await;
+    for number in 2..=9 {
+        cluster.run::<Uncounted>(1, format!("command {number:<5000}")).await;
+    }
+    let (segment, offset) = find_in_log(&cluster, "command 4").unwrap();
+    segment.write_all_at(b"damaged", offset).unwrap();
+    cluster.snapshot(1).await;
+    until("the node reports its log", async || {
+        let details = cluster.admin.details().await.remove(&NodeId(1)).unwrap();
+        let findings = details.map(|details| details.findings).unwrap_or_default();
+        findings.iter().any(|finding| finding.text.contains(".seg for a snapshot"))
+    })
+    .await;
+
+    // A start checks the whole log, but takes these commands from the snapshot.
+    cluster.stop(1).await;
+    segment.write_all_at(b"command", offset).unwrap();
+    cluster.restart::<Uncounted>(1).await;
+    assert_eq!(cluster.read::<Uncounted>(1, ()).await.0, 9);
     cluster.stop_all().await;
 }
