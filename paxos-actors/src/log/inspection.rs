@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use paxos_core::internal::GateOptions;
+use paxos_core::internal::{GateOptions, evict_recovered};
 use paxos_core::{ClusterId, NodeId, Record, Recovered};
 
 use super::checksum::Checksum;
@@ -23,6 +23,7 @@ pub struct Inspection {
     disk: Box<dyn Disk + Send>,
     identity: DataIdentity,
     reader: Reader,
+    keeps_values: bool,
     _lock: Option<DirectoryLock>,
 }
 
@@ -41,10 +42,11 @@ impl Inspection {
         let (identity, state) = identity::read(disk.as_mut(), cluster, node)?;
         let checksum = Checksum::new(cluster, node, state.key.as_ref());
         let reader = Reader::new(disk.as_mut(), &checksum, true)?;
-        Ok(Inspection { disk, identity, reader, _lock: lock })
+        Ok(Inspection { disk, identity, reader, keeps_values: true, _lock: lock })
     }
 
-    /// Starts to read a log whose identity file and records have another layout.
+    /// Starts to read a log whose identity file and records have another layout. Only the reports
+    /// have the values.
     pub(crate) fn with_layout(
         mut disk: Box<dyn Disk + Send>,
         identity: DataIdentity,
@@ -53,7 +55,7 @@ impl Inspection {
         let checksum = Checksum::new(identity.cluster, identity.node, None);
         let mut reader = Reader::new(disk.as_mut(), &checksum, true)?;
         reader.decode = decode;
-        Ok(Inspection { disk, identity, reader, _lock: None })
+        Ok(Inspection { disk, identity, reader, keeps_values: false, _lock: None })
     }
 
     /// Reads the next segment; `None` after the last one. Then it checks the list of drops.
@@ -62,6 +64,9 @@ impl Inspection {
     /// See [`OpenError`], in particular [`OpenError::Damaged`].
     pub fn next_segment(&mut self) -> Result<Option<SegmentReport>, OpenError> {
         let report = self.reader.segment(self.disk.as_mut())?;
+        if !self.keeps_values {
+            evict_recovered(&mut self.reader.recovered);
+        }
         if report.is_none() {
             let options = GateOptions::new(self.identity.node, self.recovered().incarnation);
             StoredGate::read(self.disk.as_mut(), options)?;
@@ -105,6 +110,12 @@ impl Inspection {
     pub fn released(&self) -> &[u32] {
         &self.reader.released
     }
+}
+
+/// The same inspection with one segment in memory at a time. Its reports are complete, but
+/// [`Inspection::recovered`] has no votes and no chosen values.
+pub fn without_recovered_values(inspection: Inspection) -> Inspection {
+    Inspection { keeps_values: false, ..inspection }
 }
 
 impl SegmentReport {

@@ -23,7 +23,7 @@ pub(crate) mod error;
 pub(crate) mod evicted;
 mod frame;
 mod identity;
-mod inspection;
+pub(crate) mod inspection;
 mod lock;
 mod memory;
 mod own_files;

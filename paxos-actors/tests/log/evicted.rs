@@ -1,7 +1,7 @@
 //! Votes and values that have left memory.
 
-use paxos_actors::internal::{EvictedLog, evicted_log, open_log};
-use paxos_actors::log::{Log, LogOptions};
+use paxos_actors::internal::{EvictedLog, evicted_log, open_log, without_recovered_values};
+use paxos_actors::log::{Inspection, Log, LogOptions};
 use paxos_core::internal::{VoteFetch, limit_votes};
 use paxos_core::{
     Acceptor, AcceptorMessage, AcceptorOptions, Configurations, ExtendedEffect, ExtendedInput,
@@ -131,4 +131,20 @@ fn only_values_that_the_log_has_leave_memory() {
         assert_eq!(evicted.chosen(slot..Slot(10), &due).unwrap(), [(slot, batch(slot.0, "v"))]);
     }
     assert!(evicted.chosen(Slot(5)..Slot(10), &[]).is_err());
+}
+
+#[test]
+fn an_inspection_for_a_tool_reports_all_votes_and_keeps_none() {
+    let groups = scattered_votes();
+    let machine = machine_with(&groups);
+    let log = Inspection::begin(Box::new(machine.disk.clone()), None, CLUSTER, NODE).unwrap();
+    let mut log = without_recovered_values(log);
+    let mut records = Vec::new();
+    while let Some(report) = log.next_segment().unwrap() {
+        assert!(log.recovered().accepted.is_empty());
+        records.extend(report.found.into_iter().map(|found| found.record));
+    }
+    records.retain(|record| matches!(record, Record::Accepted { .. }));
+    assert_eq!(records, groups.concat());
+    assert_eq!(log.recovered().synced(), fold(&groups, 1).synced());
 }
