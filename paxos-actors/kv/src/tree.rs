@@ -223,6 +223,16 @@ impl TreeWork {
         self.fault.as_ref().map_or(Ok(()), |fault| Err(io::Error::new(fault.kind(), fault.clone())))
     }
 
+    fn table_delay(&self) -> Duration {
+        DELAY_MAX.min(DELAY_PER_RUN * self.shape.runs.saturating_sub(USUAL_RUNS) as u32)
+    }
+
+    /// Whether commands wait for compactions, or a delay can no longer limit the runs.
+    fn is_compaction_urgent(&self) -> bool {
+        let holds_commands = self.shape.runs > USUAL_RUNS && self.batches.len() >= FROZEN_MAX;
+        holds_commands || self.table_delay() == DELAY_MAX
+    }
+
     /// No reader needs a version of the tree from before this number.
     fn oldest_read(&mut self) -> SeqNo {
         self.earlier.retain(|layers| layers.strong_count() > 0);
@@ -241,8 +251,9 @@ impl SharedTree {
         work.check().map(|()| work)
     }
 
-    /// Lets later readers see the present batches and tables.
+    /// Lets later readers see the present batches and tables, and adapts the pace to them.
     fn publish(&self, work: &mut TreeWork) {
+        self.files.pace().set_urgent(work.is_compaction_urgent());
         let frozen = work.batches.iter().map(|(batch, _)| batch.changes.clone()).collect();
         let layers = self.files.layers(frozen);
         work.earlier.push(Arc::downgrade(&std::mem::replace(&mut work.layers, Arc::new(layers))));
@@ -275,14 +286,12 @@ impl SharedTree {
             };
             let batch = batch.clone();
             let runs = work.shape.runs;
-            let delay = DELAY_MAX.min(DELAY_PER_RUN * runs.saturating_sub(USUAL_RUNS) as u32);
+            let delay = work.table_delay();
             self.changed.wait_while_for(
                 &mut work,
                 |work| !work.is_closing && !work.cannot_compact,
                 delay,
             );
-            let holds_commands = runs > USUAL_RUNS && work.batches.len() >= FROZEN_MAX;
-            self.files.pace().set_urgent(holds_commands || delay == DELAY_MAX);
             let write = || io::Result::Ok(runs < RUNS_MAX && self.ingest(&batch)?);
             work.lacks_space = !MutexGuard::unlocked(&mut work, write)?;
             if work.lacks_space {
@@ -361,5 +370,31 @@ impl SharedTree {
             }
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn urgency_ends_with_the_backlog_and_needs_no_further_table() {
+        let folder = tempfile::tempdir().unwrap();
+        let (tree, _) = Tree::open(&folder.path().join("tree"), 1 << 20).unwrap();
+        let batch = ChangeBatch { changes: Changes::new(), bytes: 0, applied_position: None };
+        // The lock hides these figures from the threads.
+        let mut work = tree.shared.work.lock();
+        for (runs, batches, is_urgent) in [
+            (USUAL_RUNS + 1, FROZEN_MAX, true),
+            (USUAL_RUNS + 1, 0, false),
+            (RUNS_MAX, 0, true),
+            (0, 0, false),
+        ] {
+            work.shape.runs = runs;
+            work.batches.resize_with(batches, || (batch.clone(), Vec::new()));
+            tree.shared.publish(&mut work);
+            let pause = tree.shared.files.pace().pause_after_removal(1 << 20);
+            assert_eq!(pause.is_zero(), is_urgent, "{runs} runs, {batches} batches");
+        }
     }
 }
