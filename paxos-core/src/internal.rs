@@ -18,6 +18,7 @@ pub use crate::roles::assembly::RoleAssembly;
 pub use crate::roles::learner::{pass_logged, untrimmed_slots};
 pub use crate::service::command_basis::CommandBasis;
 pub use crate::service::drop_history::{DropHistory, DropRecord};
+pub use crate::service::read_memo::{ReadMemo, RecordedRead, detach_memos};
 pub use crate::service::replica::conversion::change_service;
 pub use crate::service::replica::cursor::{LogClocks, service_version_at};
 pub use crate::service::replica::dropping::{

@@ -7,7 +7,6 @@ use std::str::FromStr;
 use actix_web::dev::{Payload, ServiceResponse};
 use actix_web::http::header::{HeaderName, HeaderValue};
 use actix_web::{FromRequest, HttpMessage, HttpRequest, web};
-use paxos_core::internal::CommandBasis;
 use paxos_core::{FrameworkVersion, IdempotencyKey, NodeId, ReadLevel, Rejection, StateMachine};
 use paxos_net::internal::SharedBasis;
 use paxos_net::{Client, ClientError, Read};
@@ -100,8 +99,8 @@ impl HttpCaller {
     /// A handler can run several commands. After the same replies, it must run them in the same
     /// order. After an error that may be temporary, it must return, or send that command again.
     ///
-    /// The command of a repeat may differ, as in a timestamp, if the queries of this caller and its
-    /// [client](Self::client) have had the same answers. So build the answer from the reply.
+    /// In a repeat, the queries of this caller and its [client](Self::client) before the command
+    /// get their first answers, up to 32 KiB. The command may then differ, as in a timestamp.
     ///
     /// # Errors
     /// Status 422 if a repeat has read other answers and sends another command, which does not run.
@@ -117,10 +116,13 @@ impl HttpCaller {
         let mut commands = progress.commands.lock().await;
         let version = self.server.router.upkeep.status().required;
         let mut result = Err(ClientError::Rejected(Rejection::KeyReused));
-        for key in self.key_forms(header, *commands, progress.basis.current(), version)? {
+        for key in self.key_forms(header, *commands, &progress.basis, version)? {
+            let has_memo = key.size() > IdempotencyKey::BYTES_MAX;
             result = self.client.execute_or_replay_as::<S>(key, command).await;
-            if !matches!(result, Err(ClientError::Rejected(Rejection::KeyReused))) {
-                break;
+            match &result {
+                Err(ClientError::Rejected(Rejection::KeyReused)) => {}
+                Err(ClientError::TooLarge { .. }) if has_memo => {}
+                _ => break,
             }
         }
         let is_key_used = match &result {
@@ -130,6 +132,9 @@ impl HttpCaller {
         };
         if is_key_used {
             *commands += 1;
+            // If this command is new, no earlier attempt has reached the next one.
+            let is_new = matches!(result, Ok((_, false)));
+            self.begin_memo((!is_new).then_some(*commands));
         }
         let (reply, is_replayed) = result?;
         if is_replayed {
@@ -138,20 +143,11 @@ impl HttpCaller {
         Ok(reply)
     }
 
-    /// Treats a value from elsewhere like the answer to a query: a repeat with another value and
+    /// Declares that a value from elsewhere selects the command: a repeat with another value and
     /// another command gets status 422 from [`HttpCaller::execute`].
     pub fn depends_on(&self, value: impl AsRef<[u8]>) {
         if let Some(progress) = &self.progress {
-            let add_to_basis = progress.basis.begin();
-            add_to_basis(value.as_ref());
-        }
-    }
-
-    /// Declares that the reads so far do not select the following commands. A repeat then gets
-    /// their stored replies, whatever it has read and sends.
-    pub fn ignore_reads(&self) {
-        if let Some(progress) = &self.progress {
-            progress.basis.clear();
+            progress.basis.add(value.as_ref());
         }
     }
 
@@ -198,8 +194,29 @@ impl HttpCaller {
         id.parse().map(Some).map_err(invalid)
     }
 
+    /// Begins to record the reads for the next command. They get the answers of an earlier attempt,
+    /// if that has run the command with the number `replay`.
+    pub(super) fn begin_memo(&self, replay: Option<u32>) {
+        if let Some(progress) = &self.progress {
+            progress.basis.begin_memo(replay.and_then(|number| self.memo_key(number)));
+        }
+    }
+
+    /// The key for the memo of this command; `None` if the request has no memos.
+    fn memo_key(&self, number: u32) -> Option<IdempotencyKey> {
+        if !self.has_memos(self.server.router.upkeep.status().required) {
+            return None;
+        }
+        let header = self.header(IDEMPOTENCY_KEY).ok()??;
+        self.key(header, number, &without_cache_buster(&self.request)).ok()
+    }
+
+    fn has_memos(&self, version: FrameworkVersion) -> bool {
+        version >= FrameworkVersion::V4 && !self.request.method().is_safe()
+    }
+
     /// The form of a new key, followed by those that an earlier attempt may have used instead. All
-    /// have the same text, so the command runs under at most one of them.
+    /// have the same text in the log, so the command runs under at most one of them.
     ///
     /// Releases before [`FrameworkVersion::V3`] include the cache buster, and those before
     /// [`FrameworkVersion::V4`] attach no basis. New keys follow them until the cluster has
@@ -208,14 +225,16 @@ impl HttpCaller {
         &self,
         header: &str,
         number: u32,
-        basis: CommandBasis,
+        inputs: &SharedBasis,
         version: FrameworkVersion,
     ) -> Result<Vec<IdempotencyKey>, HttpError> {
         let url = self.request.uri().to_string();
         let short_url = without_cache_buster(&self.request);
         let short = self.key(header, number, &short_url)?;
         let whole = if url == short_url { short.clone() } else { self.key(header, number, &url)? };
+        let basis = inputs.current();
         let with_basis = basis.attach_to(&short);
+        let with_memo = if self.has_memos(version) { inputs.attach_memo(&short) } else { None };
         let mut forms = if version >= FrameworkVersion::V4 && !basis.is_empty() {
             vec![with_basis, short, whole]
         } else if version >= FrameworkVersion::V3 {
@@ -224,6 +243,9 @@ impl HttpCaller {
             vec![whole, short, with_basis]
         };
         forms.dedup();
+        if let Some(with_memo) = with_memo {
+            forms.insert(0, with_memo);
+        }
         Ok(forms)
     }
 
@@ -268,11 +290,16 @@ impl FromRequest for HttpCaller {
             Some(identity) => server.client_of(identity),
             None => server.client.clone(),
         };
+        let is_first = !request.extensions().contains::<Rc<KeyProgress>>();
         let progress = KeyProgress::of(request);
         if let Some(progress) = &progress {
             client = progress.basis.observe(client);
         }
-        ready(Ok(HttpCaller { server, client, identity, request: request.clone(), progress }))
+        let caller = HttpCaller { server, client, identity, request: request.clone(), progress };
+        if is_first {
+            caller.begin_memo(Some(0));
+        }
+        ready(Ok(caller))
     }
 }
 

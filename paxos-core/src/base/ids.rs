@@ -247,6 +247,10 @@ impl IdempotencyKey {
         self.key.len()
     }
 
+    pub(crate) fn with_text(&self, text: &str) -> Self {
+        IdempotencyKey { key: text.into(), request: self.request }
+    }
+
     pub(crate) fn with_request(&self, request: u64) -> Self {
         IdempotencyKey { key: self.key.clone(), request }
     }

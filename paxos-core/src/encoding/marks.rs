@@ -1,4 +1,4 @@
-//! Prefixes that give the bytes of a command, reply, event or state another meaning.
+//! Prefixes that give the bytes of a command, query, reply, event or state another meaning.
 //!
 //! The messages that carry these bytes are frozen. Each prefix has 10 arbitrary bytes that are no
 //! valid varint, so an older program fails to decode prefixed bytes instead of misreading them.
@@ -13,6 +13,7 @@ pub(crate) const BYTES: u64 = FAILURE.len() as u64;
 pub(super) const SELF_DESCRIBING: [u8; 10] = *b"\xc1\xe7\x9d\xb3\xf5\x8a\xd6\xa9\xec\x81";
 const FAILURE: [u8; 10] = *b"\xc1\xe7\x9d\xb3\xf5\x8a\xd6\xa9\xec\x82";
 const REPLAYED: [u8; 10] = *b"\xc1\xe7\x9d\xb3\xf5\x8a\xd6\xa9\xec\x83";
+pub(crate) const MEMO_LOOKUP: [u8; 10] = *b"\xc1\xe7\x9d\xb3\xf5\x8a\xd6\xa9\xec\x84";
 
 /// The reason of a failure begins with this if it is a refusal. So an older client shows it too.
 const REFUSED: &str = "refused: ";

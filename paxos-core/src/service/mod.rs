@@ -14,6 +14,7 @@ mod key_table;
 pub mod keyed_replies;
 mod large_events;
 pub mod limits;
+pub(crate) mod read_memo;
 pub mod rejection;
 pub mod replica;
 pub mod sessions;

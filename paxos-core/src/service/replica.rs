@@ -56,6 +56,7 @@ use crate::service::events::{Event, TopicFilter};
 use crate::service::key_table::KeyTable;
 use crate::service::keyed_replies::KeyedReplies;
 use crate::service::limits::{RESULT_MAX, oversized_reply};
+use crate::service::read_memo::ReadMemo;
 use crate::service::rejection::Rejection;
 use crate::service::sessions::{Admission, Sessions};
 use crate::service::snapshot_schedule::bytes_of;
@@ -469,7 +470,7 @@ impl<S: StateMachine> Replica<S> {
             {
                 watch(&mut self.machine, Some(context.index));
             }
-            outcomes.push(self.run_operation(&mut context, operation));
+            outcomes.push(self.run_operation(&mut context, operation, &identities));
             if let Some(watch) = &mut watch {
                 watch(&mut self.machine, None);
             }
@@ -558,6 +559,7 @@ impl<S: StateMachine> Replica<S> {
         &mut self,
         context: &mut Context<'_>,
         operation: Decoded<'_, S::Command>,
+        identities: &[String],
     ) -> Outcome {
         let done = match operation {
             Decoded::Open => {
@@ -578,7 +580,7 @@ impl<S: StateMachine> Replica<S> {
                 self.run(context, sequence, bytes, command).map(Outcome::Replied)
             }
             Decoded::RunOnce { key, bytes, command } => {
-                self.run_once(context, &key, bytes, command).map(Outcome::Replied)
+                self.run_once(context, &key, bytes, command, identities).map(Outcome::Replied)
             }
         };
         done.unwrap_or_else(Outcome::Rejected)
@@ -657,6 +659,10 @@ impl<S: StateMachine> Replica<S> {
     /// # Errors
     /// As for [`Replica::query`].
     pub fn query_for(&self, identity: &str, now: Time, bytes: &[u8]) -> Result<Bytes, Rejection> {
+        if let Some(key) = ReadMemo::key_in_lookup(bytes) {
+            // No rule for access applies: this identity has received all these answers before.
+            return Ok(Bytes::copy_from_slice(self.keys.memo(identity, &key).unwrap_or_default()));
+        }
         // No other program reads a query, so the version of the cluster does not matter.
         self.accepted_encodings().check(bytes, u32::MAX)?;
         let caller = self.caller(identity);

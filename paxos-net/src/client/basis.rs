@@ -1,35 +1,99 @@
-//! Collects the answers that a client receives during one HTTP request.
+//! Collects the answers that a client receives during one HTTP request, and replays those of an
+//! earlier attempt.
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use parking_lot::Mutex;
-use paxos_core::internal::CommandBasis;
+use paxos_core::internal::{CommandBasis, ReadMemo, RecordedRead};
+use paxos_core::{IdempotencyKey, ReadLevel};
+use tokio::sync::OnceCell;
 
-use super::Client;
+use super::{Client, ClientError, Read, ReadSource};
 
 /// The basis of the next command of a request. Clones share it.
 #[derive(Clone, Debug, Default)]
-pub struct SharedBasis(Arc<Mutex<CommandBasis>>);
+pub struct SharedBasis(Arc<Mutex<RequestInputs>>);
+
+#[derive(Debug, Default)]
+struct RequestInputs {
+    basis: CommandBasis,
+    memo: ReadMemo,
+    earlier: Option<Arc<EarlierReads>>,
+}
+
+/// What an earlier attempt has read before the command with this key. The first query fetches it.
+#[derive(Debug)]
+struct EarlierReads {
+    key: IdempotencyKey,
+    memo: OnceCell<Mutex<ReadMemo>>,
+}
 
 impl SharedBasis {
-    /// Begins an input. The result takes its value.
-    pub fn begin(&self) -> impl FnOnce(&[u8]) {
-        let number = self.0.lock().begin();
-        move |value| self.0.lock().complete(number, value)
+    /// Adds an input that is no query.
+    pub fn add(&self, value: &[u8]) {
+        let mut inputs = self.0.lock();
+        let number = inputs.basis.begin();
+        inputs.basis.complete(number, value);
     }
 
     /// All inputs so far.
     pub fn current(&self) -> CommandBasis {
-        *self.0.lock()
+        self.0.lock().basis
     }
 
-    /// Removes all inputs.
-    pub fn clear(&self) {
-        *self.0.lock() = CommandBasis::default();
+    /// Begins the memo of the next command. If a command has run under the key `replay`, queries
+    /// get the answers in its memo.
+    pub fn begin_memo(&self, replay: Option<IdempotencyKey>) {
+        let mut inputs = self.0.lock();
+        inputs.memo = ReadMemo::default();
+        inputs.earlier = replay.map(|key| Arc::new(EarlierReads { key, memo: OnceCell::new() }));
+    }
+
+    /// The same key with the basis and the memo; `None` if the memo is empty.
+    pub fn attach_memo(&self, key: &IdempotencyKey) -> Option<IdempotencyKey> {
+        let inputs = self.0.lock();
+        inputs.memo.attach_to(key, inputs.basis)
     }
 
     /// A client that adds the answer to each of its queries, as its clones do.
     pub fn observe(&self, client: Client) -> Client {
         Client { basis: Some(self.clone()), ..client }
     }
+
+    /// Replays or runs a query, and adds its answer. A replayed read keeps its first number,
+    /// because that attempt may have had failed reads, or another order of concurrent ones.
+    pub(super) async fn query(
+        &self,
+        client: &Client,
+        query: Bytes,
+        level: ReadLevel,
+    ) -> Result<Read<Bytes>, ClientError> {
+        let number = self.0.lock().basis.begin();
+        let read = match self.replay(client, &query).await {
+            Some(read) => read,
+            None => {
+                let Read { answer, source } = client.ask_query(query.clone(), level).await?;
+                let ReadSource { level, next, behind_ms } = source;
+                RecordedRead { number, answer, level, next, behind_ms }
+            }
+        };
+        let mut inputs = self.0.lock();
+        inputs.basis.complete(read.number, &read.answer);
+        inputs.memo.record(&query, &read);
+        let RecordedRead { answer, level, next, behind_ms, .. } = read;
+        Ok(Read { answer, source: ReadSource { level, next, behind_ms } })
+    }
+
+    async fn replay(&self, client: &Client, query: &[u8]) -> Option<RecordedRead> {
+        let earlier = self.0.lock().earlier.clone()?;
+        let memo = earlier.memo.get_or_init(|| fetch_memo(client, &earlier.key)).await;
+        memo.lock().take(query)
+    }
+}
+
+/// After a failure the memo is empty. The check of the basis still protects the command.
+async fn fetch_memo(client: &Client, key: &IdempotencyKey) -> Mutex<ReadMemo> {
+    let found = client.ask_query(ReadMemo::lookup(key), ReadLevel::Linearizable).await;
+    Mutex::new(found.map(|read| ReadMemo::from_answer(key, &read.answer)).unwrap_or_default())
 }

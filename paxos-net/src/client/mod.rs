@@ -451,7 +451,27 @@ impl Client {
     /// See [`ClientError`]. A query never has an effect.
     pub async fn query(&self, query: Bytes, level: ReadLevel) -> Result<Read<Bytes>, ClientError> {
         let _call = self.begin_call()?;
-        let add_to_basis = self.basis.as_ref().map(SharedBasis::begin);
+        let read = match &self.basis {
+            Some(basis) => Box::pin(basis.query(self, query, level)).await?,
+            None => self.ask_query(query, level).await?,
+        };
+        if let Some(reason) = marks::refusal_in(&read.answer) {
+            self.read_from(read.source.next);
+            return Err(ClientError::RefusedByService(reason.to_owned()));
+        }
+        if let Some(reason) = marks::failure_in(&read.answer) {
+            if marks::is_denial(&read.answer) {
+                self.read_from(read.source.next);
+                return Err(ClientError::Denied);
+            }
+            return Err(ClientError::ServiceFault(format!("the query failed: {reason}")));
+        }
+        self.read_from(read.source.next);
+        Ok(read)
+    }
+
+    /// The answer may have the prefix of a failure.
+    async fn ask_query(&self, query: Bytes, level: ReadLevel) -> Result<Read<Bytes>, ClientError> {
         let next = Slot(self.inner.newest_read.load(Ordering::Relaxed));
         let mut call = Call::Query { query, level, next };
         let deadline = self.deadline();
@@ -466,21 +486,6 @@ impl Client {
         }
         match answer {
             Ok((Response::Answer { answer, level, next, behind_ms }, _)) => {
-                if let Some(add_to_basis) = add_to_basis {
-                    add_to_basis(&answer);
-                }
-                if let Some(reason) = marks::refusal_in(&answer) {
-                    self.read_from(next);
-                    return Err(ClientError::RefusedByService(reason.to_owned()));
-                }
-                if let Some(reason) = marks::failure_in(&answer) {
-                    if marks::is_denial(&answer) {
-                        self.read_from(next);
-                        return Err(ClientError::Denied);
-                    }
-                    return Err(ClientError::ServiceFault(format!("the query failed: {reason}")));
-                }
-                self.read_from(next);
                 Ok(Read { answer, source: ReadSource { level, next, behind_ms } })
             }
             Ok((Response::Done(outcome), _)) => Err(rejected(outcome)),

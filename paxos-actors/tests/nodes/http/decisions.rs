@@ -1,6 +1,7 @@
 //! Repeated requests to routes that derive their commands from reads, clocks or chance.
 
 use std::collections::BTreeSet;
+use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use actix_web::web::{Path, post};
@@ -19,6 +20,7 @@ const FORBIDDEN_SEAT: u64 = 0;
 const ROUTES: Routes = Routes {
     add: |config| {
         config.route("/hold/{way}", post().to(hold));
+        config.route("/two", post().to(hold_two));
         config.route("/pair", post().to(hold_pair));
     },
     ..Routes::NONE
@@ -31,6 +33,8 @@ struct BoxOffice(BTreeSet<u64>);
 #[derive(Serialize, Deserialize)]
 enum OfficeQuery {
     Held,
+    /// Like `Held`, with a timestamp.
+    HeldAt(u64),
     Price,
 }
 
@@ -52,7 +56,7 @@ impl StateMachine for BoxOffice {
 
     fn query(&self, query: OfficeQuery) -> u64 {
         match query {
-            OfficeQuery::Held => self.0.len() as u64,
+            OfficeQuery::Held | OfficeQuery::HeldAt(_) => self.0.len() as u64,
             OfficeQuery::Price => 20,
         }
     }
@@ -67,6 +71,19 @@ async fn hold(caller: HttpCallerOf<BoxOffice>, way: Path<String>) -> Result<Stri
     let command = match way.as_str() {
         "next" => (caller.query(&OfficeQuery::Held).await? + 1, 0),
         "next-by-client" => (caller.client().query(&OfficeQuery::Held).await? + 1, 0),
+        "next-by-new-query" => (caller.query(&OfficeQuery::HeldAt(timestamp())).await? + 1, 0),
+        "next-over-the-limit" => {
+            // Each read counts 49 bytes.
+            for _ in 0..700 {
+                caller.query(&OfficeQuery::Price).await?;
+            }
+            (caller.query(&OfficeQuery::Held).await? + 1, 0)
+        }
+        "second" => match caller.query(&OfficeQuery::Held).await? {
+            0 => return Ok("too early".to_owned()),
+            1 => (2, timestamp()),
+            _ => return Ok("sold out".to_owned()),
+        },
         "drawn" => {
             let seat = timestamp();
             caller.depends_on(seat.to_le_bytes());
@@ -80,7 +97,6 @@ async fn hold(caller: HttpCallerOf<BoxOffice>, way: Path<String>) -> Result<Stri
         }
         "counted-and-stamped" => {
             caller.query(&OfficeQuery::Held).await?;
-            caller.ignore_reads();
             (103, timestamp())
         }
         "second-choice" => match caller.execute(&(FORBIDDEN_SEAT, 0)).await {
@@ -90,6 +106,21 @@ async fn hold(caller: HttpCallerOf<BoxOffice>, way: Path<String>) -> Result<Stri
         _ => return Err(HttpError::invalid("no such way")),
     };
     Ok(format!("seat {}: {}", command.0, caller.execute(&command).await?))
+}
+
+async fn hold_two(caller: HttpCallerOf<BoxOffice>) -> Result<String, HttpError> {
+    let mut seats = Vec::new();
+    for _ in 0..2 {
+        let seat = caller.query(&OfficeQuery::Held).await? + 1;
+        caller.execute(&(seat, timestamp())).await?;
+        seats.push(seat);
+    }
+    Ok(format!("{seats:?} of {}", caller.query(&OfficeQuery::Held).await?))
+}
+
+async fn assert_answer(server: SocketAddr, request: &str, headers: &str, body: &str) {
+    let answer = answer(200, server, request, headers).await;
+    assert!(answer.ends_with(body), "{answer}");
 }
 
 async fn hold_pair(
@@ -107,7 +138,7 @@ async fn hold_as_old_node(cluster: &Cluster) -> bool {
 }
 
 #[actix_rt::test]
-async fn another_decision_is_refused_at_each_node_after_a_failover_and_a_restart() {
+async fn a_repeat_gets_the_first_answer_at_each_node_after_a_failover_and_a_restart() {
     let mut cluster = Cluster::init::<BoxOffice>(3);
     let mut servers = Vec::new();
     for node in 1..=3 {
@@ -116,15 +147,14 @@ async fn another_decision_is_refused_at_each_node_after_a_failover_and_a_restart
     cluster.transfer_leadership(1).await;
     assert!(answer(200, servers[0], "POST /hold/next", KEY).await.ends_with("seat 1: true"));
     for server in &servers {
-        let refusal = answer(422, *server, "POST /hold/next", KEY).await;
-        assert!(refusal.contains(r#""code":"repeat_differs""#), "{refusal}");
+        assert_answer(*server, "POST /hold/next", KEY, "seat 1: true").await;
     }
     cluster.snapshot(1).await;
     cluster.stop(1).await;
-    answer(422, servers[1], "POST /hold/next", KEY).await;
+    assert_answer(servers[1], "POST /hold/next", KEY, "seat 1: true").await;
     let restarted = cluster.serve::<BoxOffice>(1, ROUTES).await;
     cluster.transfer_leadership(1).await;
-    answer(422, restarted, "POST /hold/next", KEY).await;
+    assert_answer(restarted, "POST /hold/next", KEY, "seat 1: true").await;
     answer(400, restarted, "POST /hold/counted", KEY).await;
     assert_eq!(cluster.query::<BoxOffice>(1, OfficeQuery::Held).await, 1);
     cluster.stop_all().await;
@@ -135,7 +165,9 @@ async fn a_repeat_is_refused_only_if_its_reads_and_its_command_differ() {
     let mut cluster = Cluster::init::<BoxOffice>(1);
     let server = cluster.serve::<BoxOffice>(1, ROUTES).await;
     let ways = [
-        ("next-by-client", 422),
+        ("next-by-client", 200),
+        ("next-by-new-query", 422),
+        ("next-over-the-limit", 422),
         ("drawn", 422),
         ("stamped", 200),
         ("priced-and-stamped", 200),
@@ -149,8 +181,31 @@ async fn a_repeat_is_refused_only_if_its_reads_and_its_command_differ() {
         assert!(answer(200, server, &request, &key).await.ends_with("true"), "{way}");
         let repeat = answer(status, server, &request, &key).await;
         assert_eq!(repeat.ends_with("true"), status == 200, "{way}: {repeat}");
+        assert_eq!(repeat.contains(r#""code":"repeat_differs""#), status == 422, "{repeat}");
     }
     assert_eq!(cluster.query::<BoxOffice>(1, OfficeQuery::Held).await, ways.len() as u64);
+    cluster.stop_all().await;
+}
+
+#[actix_rt::test]
+async fn only_an_attempt_that_has_run_its_command_leaves_its_reads() {
+    let mut cluster = Cluster::init::<BoxOffice>(1);
+    let server = cluster.serve::<BoxOffice>(1, ROUTES).await;
+    assert_answer(server, "POST /hold/second", KEY, "too early").await;
+    answer(200, server, "POST /hold/stamped", "").await;
+    assert_answer(server, "POST /hold/second", KEY, "seat 2: true").await;
+    assert_answer(server, "POST /hold/second", "", "sold out").await;
+    assert_answer(server, "POST /hold/second", KEY, "seat 2: true").await;
+    cluster.stop_all().await;
+}
+
+#[actix_rt::test]
+async fn reads_are_replayed_before_each_command_and_fresh_after_the_last() {
+    let mut cluster = Cluster::init::<BoxOffice>(1);
+    let server = cluster.serve::<BoxOffice>(1, ROUTES).await;
+    assert_answer(server, "POST /two", KEY, "[1, 2] of 2").await;
+    answer(200, server, "POST /hold/stamped", "").await;
+    assert_answer(server, "POST /two", KEY, "[1, 2] of 3").await;
     cluster.stop_all().await;
 }
 

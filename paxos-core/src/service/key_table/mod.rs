@@ -20,6 +20,9 @@ use crate::service::rejection::Rejection;
 /// What a key takes in the index, in bytes: 8 in a node of a B-tree that is two thirds full.
 const INDEX_BYTES: u64 = 14;
 
+/// The size of the hash of a command in the entry of its basis.
+const CHECK_BYTES: usize = 8;
+
 /// The replies, and the limits on them.
 ///
 /// The table stores a hash of 96 bits instead of each key. With 10 million keys of one identity, a
@@ -78,19 +81,31 @@ impl KeyTable {
     }
 
     /// Stores the basis of a new command, if its key has one. It takes a second entry with the hash
-    /// of the command as its reply, which expires together with the first.
+    /// of the command and the memo as its reply, which expires together with the first.
     pub(crate) fn keep_basis(
         &mut self,
         now: Time,
         identity: &str,
         key: &IdempotencyKey,
         command: &[u8],
+        memo: impl FnOnce() -> Option<Vec<u8>>,
     ) {
         let Some(request) = basis_in(key) else { return };
         let owner = self.number_of(identity);
         let fingerprint = basis_fingerprint(identity, key);
-        let reply = &command_check(command);
-        self.insert(now, StoredReply { fingerprint, request, owner, reply });
+        let mut reply = command_check(command).to_vec();
+        if let Some(memo) = memo()
+            && self.has_room_for_memo(owner, memo.len() as u64)
+        {
+            reply.extend(memo);
+        }
+        self.insert(now, StoredReply { fingerprint, request, owner, reply: &reply });
+    }
+
+    /// The encoded memo of the command that has run under this key. It may be empty.
+    pub(crate) fn memo(&self, identity: &str, key: &IdempotencyKey) -> Option<&[u8]> {
+        let entry = self.entry(self.numbers.get(identity), basis_fingerprint(identity, key))?;
+        entry.reply.get(CHECK_BYTES..)
     }
 
     /// Rejects a repeat if both its basis and its command differ from the stored ones.
@@ -102,7 +117,9 @@ impl KeyTable {
     ) -> Result<(), Rejection> {
         let Some(basis) = basis_in(key) else { return Ok(()) };
         match self.entry(self.numbers.get(identity), basis_fingerprint(identity, key)) {
-            Some(first) if first.request != basis && first.reply != command_check(command) => {
+            Some(first)
+                if first.request != basis && !first.reply.starts_with(&command_check(command)) =>
+            {
                 Err(Rejection::RepeatDiffers)
             }
             _ => Ok(()),
@@ -161,6 +178,13 @@ impl KeyTable {
             bytes: self.bytes,
             largest: largest.map(|owner| (owner.identity.clone(), owner.bytes)),
         }
+    }
+
+    /// Memos are optional, so they leave most of a share and half of the table to replies.
+    fn has_room_for_memo(&self, owner: u32, bytes: u64) -> bool {
+        let own_bytes = self.owners[&owner].bytes;
+        own_bytes + bytes <= self.limits.share(self.bytes - own_bytes) / 4
+            && self.bytes + bytes <= self.limits.bytes / 2
     }
 
     fn entry(&self, owner: Option<&u32>, fingerprint: Fingerprint) -> Option<StoredReply<'_>> {
@@ -226,7 +250,7 @@ fn basis_fingerprint(identity: &str, key: &IdempotencyKey) -> Fingerprint {
     fingerprint(identity, key).map(|byte| !byte)
 }
 
-fn command_check(command: &[u8]) -> [u8; 8] {
+fn command_check(command: &[u8]) -> [u8; CHECK_BYTES] {
     XxHash3_64::oneshot(command).to_le_bytes()
 }
 

@@ -8,6 +8,7 @@ use crate::base::version::FrameworkVersion;
 use crate::encoding::Encoding;
 use crate::extension::key_limits::{KeyLimits, KeyUsage};
 use crate::protocol::value::Batch;
+use crate::service::read_memo::memo_in;
 use crate::service::rejection::Rejection;
 use crate::service::state_machine::{Context, StateMachine};
 
@@ -40,6 +41,7 @@ impl<S: StateMachine> Replica<S> {
         key: &IdempotencyKey,
         bytes: &[u8],
         command: S::Command,
+        identities: &[String],
     ) -> Result<Bytes, Rejection> {
         if let Some(reply) = self.reply_to(context.identity, key)? {
             self.keys.check_basis(context.identity, key, bytes)?;
@@ -56,7 +58,8 @@ impl<S: StateMachine> Replica<S> {
             self.keyed_replies.keep(context.time, context.identity, key, reply.clone());
         }
         if self.framework >= FrameworkVersion::V4 {
-            self.keys.keep_basis(context.time, context.identity, key, bytes);
+            let memo = || memo_in(identities, context.index);
+            self.keys.keep_basis(context.time, context.identity, key, bytes, memo);
         }
         Ok(reply)
     }
@@ -100,9 +103,12 @@ mod tests {
     use crate::base::ids::{Ballot, NodeId, Origin, Time};
     use crate::cluster::membership::{Configurations, Membership};
     use crate::extension::ExtendedEntry;
+    use crate::extension::key_limits::KeyLimitsChange;
+    use crate::protocol::local::ReadLevel;
     use crate::protocol::value::Proposal;
     use crate::service::batch::{Commands, Entry, Operation, encode};
     use crate::service::command_basis::CommandBasis;
+    use crate::service::read_memo::{ReadMemo, RecordedRead, detach_memos};
     use crate::service::replica::Outcome;
 
     #[derive(Default, Serialize, Deserialize)]
@@ -130,20 +136,79 @@ mod tests {
         replica
     }
 
+    fn key(text: &str) -> IdempotencyKey {
+        IdempotencyKey::new(text, b"POST /holds")
+    }
+
+    /// The answer that a repeat gets.
+    fn replay(
+        replica: &Replica<HeldSeats>,
+        identity: &str,
+        key: &IdempotencyKey,
+    ) -> Option<Vec<u8>> {
+        let answer = replica.query_for(identity, Time(2), &ReadMemo::lookup(key)).unwrap();
+        Some(ReadMemo::from_answer(key, &answer).take(b"free")?.answer.to_vec())
+    }
+
     /// An attempt that has read this seat as free.
     fn hold(replica: &mut Replica<HeldSeats>, seat: u8) -> Outcome {
+        hold_first(replica, &key("key"), &[seat])
+    }
+
+    fn hold_first(replica: &mut Replica<HeldSeats>, key: &IdempotencyKey, free: &[u8]) -> Outcome {
         let mut basis = CommandBasis::default();
-        let read = basis.begin();
-        basis.complete(read, &[seat]);
-        let key = basis.attach_to(&IdempotencyKey::new("key", b"POST /holds"));
-        let operation = Operation::RunOnce { key, command: encode(&seat).into() };
-        let commands: Commands = Commands {
+        let read = RecordedRead {
+            number: basis.begin(),
+            answer: Bytes::copy_from_slice(free),
+            level: ReadLevel::Linearizable,
+            next: replica.next(),
+            behind_ms: None,
+        };
+        basis.complete(read.number, free);
+        let mut memo = ReadMemo::default();
+        memo.record(b"free", &read);
+        let key = memo.attach_to(key, basis).unwrap();
+        let operation = Operation::RunOnce { key, command: encode(&free[0]).into() };
+        let mut commands: Commands = Commands {
             origin: Origin { node: NodeId(1), incarnation: 1, number: replica.next().0 },
             identities: vec!["http".to_owned()],
             entries: vec![Entry { identity: 0, operation }],
         };
+        detach_memos(&mut commands);
         let value = Proposal::Commands(commands.encode()).stamped(Time(2), Ballot::ZERO);
         replica.apply(replica.next(), &value).unwrap().outcomes.remove(0)
+    }
+
+    #[test]
+    fn only_the_same_request_of_the_same_identity_gets_the_first_memo() {
+        let mut replica = replica_in(FrameworkVersion::V4);
+        assert_eq!(replay(&replica, "http", &key("key")), None);
+        hold(&mut replica, 4);
+        hold(&mut replica, 5);
+        let replica = Replica::<HeldSeats>::restore(&replica.snapshot()).unwrap();
+        assert_eq!(replay(&replica, "http", &key("key")), Some(vec![4]));
+        assert_eq!(replay(&replica, "user/ada", &key("key")), None);
+        assert_eq!(replay(&replica, "http", &IdempotencyKey::new("key", b"POST /other")), None);
+    }
+
+    #[test]
+    fn version_3_runs_the_command_and_ignores_its_memo() {
+        let mut replica = replica_in(FrameworkVersion::V3);
+        hold(&mut replica, 4);
+        assert_eq!(replica.machine().0, [4]);
+        assert_eq!(replay(&replica, "http", &key("key")), None);
+    }
+
+    #[test]
+    fn memos_leave_room_for_commands() {
+        let mut replica = replica_in(FrameworkVersion::V4);
+        replica.keys.change_limits(KeyLimitsChange { bytes: Some(64 << 10), lifetime: None });
+        for seat in 0..10_u8 {
+            let key = key(&seat.to_string());
+            hold_first(&mut replica, &key, &[seat; 10_000]);
+            assert_eq!(replay(&replica, "http", &key).is_some(), seat == 0);
+        }
+        assert_eq!(replica.machine().0.len(), 10);
     }
 
     #[test]

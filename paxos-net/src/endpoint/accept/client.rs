@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use paxos_core::service::batch::COMMAND_MAX;
-use paxos_core::{FrameworkVersion, Operation, VersionEnvelope};
+use paxos_core::{FrameworkVersion, IdempotencyKey, Operation, Rejection, VersionEnvelope};
 use quinn::{Connection, ConnectionError, SendStream};
 use serde::Deserialize;
 use tokio::task::JoinSet;
@@ -187,6 +187,7 @@ fn accept_requests(
             size if size > COMMAND_MAX => {
                 Some(Refused::TooLarge { size: size as u64, limit: COMMAND_MAX as u64 })
             }
+            _ if has_long_key(&request.call) => Some(Refused::Rejected(Rejection::InvalidKey)),
             _ if client.in_flight() >= in_flight_max => {
                 shared.counts.busy.add();
                 Some(Refused::Busy)
@@ -211,6 +212,12 @@ fn accept_requests(
         shared.service.requests(caller.clone(), accepted);
     }
     Ok(())
+}
+
+/// Such a key could carry invented reads, which a route would later take for its own.
+fn has_long_key(call: &Call) -> bool {
+    let Call::Operate(Operation::RunOnce { key, .. }) = call else { return false };
+    key.size() > IdempotencyKey::BYTES_MAX
 }
 
 /// Answers an extended or unknown call. Returns false if the frame is no request at all.

@@ -3,4 +3,5 @@
 mod club;
 mod doors;
 mod nodes;
+mod replays;
 mod rights;

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use paxos_core::internal::detach_memos;
 use paxos_core::service::batch::{BATCH_MAX, COMMAND_MAX, Commands, Entry};
 use paxos_core::{AcceptedEncodings, Origin, Proposal, Reconfigure, Rejection, Time};
 use paxos_net::protocol::{Call, Refused};
@@ -188,7 +189,8 @@ fn encode(origin: Origin, pending: &[Option<Pending>]) -> Proposal {
         Some(Entry { identity, operation: operation.borrowed() })
     }));
     let identities = identities.iter().map(ToString::to_string).collect();
-    let commands = Commands { origin, identities, entries };
+    let mut commands = Commands { origin, identities, entries };
+    detach_memos(&mut commands);
     Proposal::Commands(commands.encode())
 }
 

@@ -12,10 +12,13 @@ pub(crate) mod retention;
 pub(crate) mod transfer;
 pub(crate) mod views;
 
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
 use actix::Recipient;
+use paxos_core::encoding::marks;
+use paxos_core::internal::ReadMemo;
 use paxos_core::{Slot, SnapshotSchedule, Time};
 
 use self::commits::Committer;
@@ -111,14 +114,19 @@ impl StateStore for DatabaseStore {
         let version = replica.configurations().at(next).service_version;
         let state = Arc::new(ReadState { reader, next, now, version, encodings });
         for group in groups {
-            let mut denied = Vec::new();
-            if !state.reader.has_rule {
-                for (identity, query) in &group.queries {
-                    denied.push(replica.denies_query(identity, query));
+            let mut known = BTreeMap::new();
+            for (index, (identity, query)) in group.queries.iter().enumerate() {
+                if ReadMemo::key_in_lookup(query).is_some() {
+                    let memo = replica.query_for(identity, now, query).unwrap_or_default();
+                    known.insert(index, memo);
+                } else if !state.reader.has_rule && replica.denies_query(identity, query) {
+                    known.insert(index, marks::denial().into());
                 }
+            }
+            if !state.reader.has_rule {
                 self.committer.folder.check(replica)?;
             }
-            pool.submit(&state, group, &denied);
+            pool.submit(&state, group, known);
         }
         Ok(OfferedQueries::Taken)
     }

@@ -1,6 +1,6 @@
 //! Threads that answer the queries of a database, so that no command waits for a query.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -68,7 +68,7 @@ struct QueryJob {
     index: usize,
     until: Time,
     identity: Arc<str>,
-    is_denied: bool,
+    known_answer: Option<Bytes>,
     query: Bytes,
 }
 
@@ -91,8 +91,13 @@ impl QueryPool {
         QueryPool { shared: Arc::new(shared), threads: Vec::new(), has_threads }
     }
 
-    /// `denied` has the decision about each query. It is empty if the reader decides.
-    pub(super) fn submit(&mut self, state: &Arc<ReadState>, request: QueryGroup, denied: &[bool]) {
+    /// `known` has the answers that the replica has given, by the index of their query.
+    pub(super) fn submit(
+        &mut self,
+        state: &Arc<ReadState>,
+        request: QueryGroup,
+        mut known: BTreeMap<usize, Bytes>,
+    ) {
         let QueryGroup { ticket, until, queries, .. } = request;
         let jobs = queries.into_iter().enumerate().map(|(index, (identity, query))| QueryJob {
             state: state.clone(),
@@ -100,7 +105,7 @@ impl QueryPool {
             index,
             until,
             identity,
-            is_denied: denied.get(index) == Some(&true),
+            known_answer: known.remove(&index),
             query,
         });
         if !self.start_threads(state.reader.limits.threads) {
@@ -177,8 +182,8 @@ impl SharedQueries {
         if rest.is_zero() || self.is_closing() {
             return self.send(job, *next, Err(Refused::Busy));
         }
-        if job.is_denied {
-            return self.send(job, *next, Ok(marks::denial().into()));
+        if let Some(answer) = &job.known_answer {
+            return self.send(job, *next, Ok(answer.clone()));
         }
         let limit = reader.limits.time.min(rest - ANSWER_TIME.min(rest / 4));
         let mut context = QueryContext::cancelled_by(self.is_closing.clone(), *now, limit);

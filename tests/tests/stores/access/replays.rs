@@ -1,0 +1,46 @@
+//! The stored reads of a route, on a store with threads for queries.
+
+use actix_web::web::post;
+use paxos_actors::http::{HttpCaller, HttpError, Routes};
+use paxos_actors::{ClientError, IdempotencyKey, OnDisk, ReadLevel, Rejection};
+use paxos_kv::KvStore;
+
+use super::club::{Club, Command};
+use super::nodes::{HttpSender, Nodes, WITNESS, settled};
+
+const ROUTES: Routes = Routes {
+    add: |config| {
+        config.route("/posts", post().to(read_and_post));
+    },
+    ..Routes::NONE
+};
+
+async fn read_and_post(caller: HttpCaller) -> Result<String, HttpError> {
+    caller.query::<Club>(&(), ReadLevel::Linearizable).await?;
+    caller.execute::<Club>(&Command::Post).await
+}
+
+async fn status_of(nodes: &Nodes, node: u64, user: &str, key: &str) -> u16 {
+    let headers = format!("Authorization: Bearer of-{user}\r\nIdempotency-Key: {key}\r\n");
+    nodes.http(node, HttpSender(None, &headers), "POST /posts", "").await.status
+}
+
+#[tokio::test]
+async fn only_a_node_stores_reads_and_only_their_caller_gets_them() {
+    let nodes = Nodes::start::<OnDisk<KvStore<Club>>>(|node| node.routes(ROUTES)).await;
+    nodes.set_member("user/ada", true).await;
+    assert_eq!(status_of(&nodes, 2, "ada", "first").await, 200);
+    nodes.set_member("user/ada", false).await;
+    for node in 1..=WITNESS {
+        assert_eq!(status_of(&nodes, node, "ada", "first").await, 200);
+    }
+    assert_eq!(status_of(&nodes, 1, "ada", "second").await, 403);
+    assert_eq!(status_of(&nodes, 1, "eve", "first").await, 403);
+
+    let text = "k".repeat(IdempotencyKey::BYTES_MAX) + "\0reads AAAA";
+    let key = IdempotencyKey::new(&text, b"");
+    let remote = nodes.remote(1, "client");
+    let send = async || remote.execute_once_as::<Club>(key.clone(), &Command::Post).await;
+    assert_eq!(settled(send).await, Err(ClientError::Rejected(Rejection::InvalidKey)));
+    nodes.stop().await;
+}
