@@ -13,7 +13,11 @@ use super::{Client, ClientError, Read, ReadSource};
 
 /// The basis of the next command of a request. Clones share it.
 #[derive(Clone, Debug, Default)]
-pub struct SharedBasis(Arc<Mutex<RequestInputs>>);
+pub struct SharedBasis {
+    inputs: Arc<Mutex<RequestInputs>>,
+    /// The caller can fetch its memo, so that must contain no answer to another identity.
+    has_other_identity: bool,
+}
 
 #[derive(Debug, Default)]
 struct RequestInputs {
@@ -32,33 +36,38 @@ struct EarlierReads {
 impl SharedBasis {
     /// Adds an input that is no query.
     pub fn add(&self, value: &[u8]) {
-        let mut inputs = self.0.lock();
+        let mut inputs = self.inputs.lock();
         let number = inputs.basis.begin();
         inputs.basis.complete(number, value);
     }
 
     /// All inputs so far.
     pub fn current(&self) -> CommandBasis {
-        self.0.lock().basis
+        self.inputs.lock().basis
     }
 
     /// Begins the memo of the next command. If a command has run under the key `replay`, queries
     /// get the answers in its memo.
     pub fn begin_memo(&self, replay: Option<IdempotencyKey>) {
-        let mut inputs = self.0.lock();
+        let mut inputs = self.inputs.lock();
         inputs.memo = ReadMemo::default();
         inputs.earlier = replay.map(|key| Arc::new(EarlierReads { key, memo: OnceCell::new() }));
     }
 
     /// The same key with the basis and the memo; `None` if the memo is empty.
     pub fn attach_memo(&self, key: &IdempotencyKey) -> Option<IdempotencyKey> {
-        let inputs = self.0.lock();
+        let inputs = self.inputs.lock();
         inputs.memo.attach_to(key, inputs.basis)
     }
 
     /// A client that adds the answer to each of its queries, as its clones do.
     pub fn observe(&self, client: Client) -> Client {
         Client { basis: Some(self.clone()), ..client }
+    }
+
+    /// The same basis for a client with another identity. Its reads are never stored or replayed.
+    pub(super) fn for_other_identity(&self) -> Self {
+        SharedBasis { inputs: self.inputs.clone(), has_other_identity: true }
     }
 
     /// Replays or runs a query, and adds its answer. A replayed read keeps its first number,
@@ -69,7 +78,12 @@ impl SharedBasis {
         query: Bytes,
         level: ReadLevel,
     ) -> Result<Read<Bytes>, ClientError> {
-        let number = self.0.lock().basis.begin();
+        let number = self.inputs.lock().basis.begin();
+        if self.has_other_identity {
+            let read = client.ask_query(query, level).await?;
+            self.inputs.lock().basis.complete(number, &read.answer);
+            return Ok(read);
+        }
         let read = match self.replay(client, &query).await {
             Some(read) => read,
             None => {
@@ -78,7 +92,7 @@ impl SharedBasis {
                 RecordedRead { number, answer, level, next, behind_ms }
             }
         };
-        let mut inputs = self.0.lock();
+        let mut inputs = self.inputs.lock();
         inputs.basis.complete(read.number, &read.answer);
         inputs.memo.record(&query, &read);
         let RecordedRead { answer, level, next, behind_ms, .. } = read;
@@ -86,7 +100,7 @@ impl SharedBasis {
     }
 
     async fn replay(&self, client: &Client, query: &[u8]) -> Option<RecordedRead> {
-        let earlier = self.0.lock().earlier.clone()?;
+        let earlier = self.inputs.lock().earlier.clone()?;
         let memo = earlier.memo.get_or_init(|| fetch_memo(client, &earlier.key)).await;
         memo.lock().take(query)
     }

@@ -298,7 +298,8 @@ impl Client {
             newest_read: AtomicU64::new(0),
             closed: closed.clone(),
         };
-        Client { inner: Arc::new(inner), ..self.clone() }
+        let basis = self.basis.as_ref().map(SharedBasis::for_other_identity);
+        Client { inner: Arc::new(inner), basis, ..self.clone() }
     }
 
     /// Makes [`ClientConfig::timeout`] a minimum: each call gets at least this number of

@@ -60,14 +60,29 @@ impl Nodes {
         for node in 1..=WITNESS {
             let token = NODE_TOKEN.split(' ').next_back().unwrap();
             std::fs::write(nodes.path(&format!("node-{node}/http-token")), token).unwrap();
-            // On a loopback address, the server would ask for no certificates.
-            let node = Node::<S>::builder(nodes.path("cluster.toml"), NodeId(node))
-                .http(([0, 0, 0, 0], 0).into())
-                .routes(ROUTES)
-                .authenticate(user_of);
+            let node = nodes.builder::<S>(node);
             nodes.handles.push(change(node).spawn().await.unwrap());
         }
         nodes
+    }
+
+    /// Restarts a node once it has a snapshot of all acknowledged commands.
+    pub async fn restart<S: StateMachine>(
+        &mut self,
+        node: u64,
+        change: impl Fn(NodeBuilder<S>) -> NodeBuilder<S>,
+    ) {
+        let admin = self.remote(node, "admin");
+        let end = settled(async || admin.read_index().await).await.unwrap();
+        until(async || {
+            admin.take_snapshot(NodeId(node)).await.ok();
+            let report = admin.status(NodeId(node)).await.ok()?;
+            (report.status.snapshot_end >= end).then_some(())
+        })
+        .await;
+        let index = node as usize - 1;
+        self.handles[index].stop().await;
+        self.handles[index] = change(self.builder(node)).spawn().await.unwrap();
     }
 
     pub async fn stop(self) {
@@ -140,6 +155,14 @@ impl Nodes {
             (![429, 503, 504].contains(&answer.status)).then_some(answer)
         })
         .await
+    }
+
+    fn builder<S: StateMachine>(&self, node: u64) -> NodeBuilder<S> {
+        // On a loopback address, the server would ask for no certificates.
+        Node::<S>::builder(self.path("cluster.toml"), NodeId(node))
+            .http(([0, 0, 0, 0], 0).into())
+            .routes(ROUTES)
+            .authenticate(user_of)
     }
 
     fn path(&self, name: &str) -> PathBuf {
