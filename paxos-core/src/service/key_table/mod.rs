@@ -23,6 +23,13 @@ const INDEX_BYTES: u64 = 14;
 /// The size of the hash of a command in the entry of its basis.
 const CHECK_BYTES: usize = 8;
 
+/// A memo of up to this many bytes costs about as much as a reply.
+const SMALL_MEMO_MAX: u64 = 256;
+
+/// Larger memos fill the table only up to this many bytes. A database stores the whole table with
+/// each commit, and a query of SQLite waits for one.
+const LARGE_MEMOS_MAX: u64 = 8 << 20;
+
 /// The replies, and the limits on them.
 ///
 /// The table stores a hash of 96 bits instead of each key. With 10 million keys of one identity, a
@@ -185,6 +192,7 @@ impl KeyTable {
         let own_bytes = self.owners[&owner].bytes;
         own_bytes + bytes <= self.limits.share(self.bytes - own_bytes) / 4
             && self.bytes + bytes <= self.limits.bytes / 2
+            && (bytes <= SMALL_MEMO_MAX || self.bytes + bytes <= LARGE_MEMOS_MAX)
     }
 
     fn entry(&self, owner: Option<&u32>, fingerprint: Fingerprint) -> Option<StoredReply<'_>> {

@@ -77,6 +77,17 @@ fn the_default_share_holds_2000_keys_per_second_for_an_hour() {
 }
 
 #[test]
+fn a_large_table_takes_only_small_memos() {
+    let mut table = KeyTable::default();
+    table.keep(Time(0), ADA, &key(0), b"reply");
+    let owner = table.number_of(ADA);
+    assert!(table.has_room_for_memo(owner, 32 << 10));
+    table.keep(Time(0), EVE, &key(0), &vec![0; 8 << 20]);
+    assert!(table.has_room_for_memo(owner, 256));
+    assert!(!table.has_room_for_memo(owner, 257));
+}
+
+#[test]
 fn limits_outside_their_range_have_no_effect() {
     assert_eq!(limited(Duration::ZERO, 1 << 20).limits(), KeyLimits::default());
     assert_eq!(limited(Duration::from_secs(60), 5 << 30).limits(), KeyLimits::default());
