@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use paxos_core::internal::detach_memos;
 use paxos_core::service::batch::{Commands, Entry};
 use paxos_core::{
     Envelope, FrameworkVersion, LocalMessage, NodeId, Operation, Origin, Proposal, Random,
@@ -67,7 +68,7 @@ impl World<'_> {
     ) -> Result<(), String> {
         let Some(running) = self.running.get(&node) else { return Ok(()) };
         let ticket = TICKETS | self.random.below(1 << 32);
-        let commands = Commands {
+        let mut commands = Commands {
             origin: Origin { node, incarnation: running.incarnation(), number: ticket },
             identities: vec![identity.to_owned()],
             entries: operations
@@ -75,6 +76,7 @@ impl World<'_> {
                 .map(|operation| Entry { identity: 0, operation })
                 .collect(),
         };
+        detach_memos(&mut commands);
         let proposal = Proposal::Commands(commands.encode());
         self.send(Envelope::local(node, LocalMessage::Propose { ticket, proposal }))
     }

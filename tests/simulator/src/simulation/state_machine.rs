@@ -122,6 +122,11 @@ impl World<'_> {
                 self.keys.applied(&batch.bytes, outcomes, replayed)?;
             }
         }
+        if self.plan.late_faults.strands_batches
+            && let Value::Commands(batch) = value
+        {
+            self.check_memos(node, *slot, &batch.bytes, outcomes)?;
+        }
         if self.bug.comparison() != Comparison::ByNodes {
             self.watches.applied(*slot, events)?;
             self.compare_time(node, applied)?;

@@ -4,10 +4,11 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use paxos_core::internal::CommandBasis;
+use paxos_core::internal::{CommandBasis, ReadMemo, RecordedRead};
+use paxos_core::service::batch::Commands;
 use paxos_core::{
     Envelope, ExtendedEntry, FrameworkVersion, IdempotencyKey, KeyLimits, KeyLimitsChange,
-    LocalMessage, NodeId, Operation, Proposal,
+    LocalMessage, NodeId, Operation, Outcome, Proposal, ReadLevel, Slot,
 };
 use paxos_machines::partitions::{Shape, cut_links};
 
@@ -16,6 +17,12 @@ use super::quiet_hours::{HOUR, SKIPPED_MAX};
 use super::world::World;
 
 const IDENTITY: &str = "client/stranded";
+
+/// Ends the keys of the route.
+const AFTER_READ: &str = " after a read";
+
+/// What the route reads.
+const QUERY: &[u8] = b"sum";
 
 /// No step waits longer.
 // Excluded: a step that does not complete in time. The next one follows anyway, and progress is
@@ -33,13 +40,22 @@ fn with_key(key: &str) -> Operation {
 
 /// A route reads, and then adds. Its repeats differ in the read, the command or both.
 fn attempts_of_route(key: &str) -> [Operation; 4] {
-    let key = IdempotencyKey::new(&format!("{key} after a read"), b"");
+    let key = IdempotencyKey::new(&format!("{key}{AFTER_READ}"), b"");
     [(1u8, 1u64), (2, 2), (2, 1), (1, 2)].map(|(answer, amount)| {
         let mut basis = CommandBasis::default();
-        let read = basis.begin();
-        basis.complete(read, &[answer]);
+        let read = RecordedRead {
+            number: basis.begin(),
+            answer: Bytes::from(vec![answer]),
+            level: ReadLevel::Linearizable,
+            next: Slot(0),
+            behind_ms: None,
+        };
+        basis.complete(read.number, &read.answer);
+        let mut memo = ReadMemo::default();
+        memo.record(QUERY, &read);
+        let key = memo.attach_to(&key, basis).expect("the memo has a read");
         let command = postcard::to_stdvec(&amount).expect("plain data always encodes");
-        Operation::RunOnce { key: basis.attach_to(&key), command: Bytes::from(command) }
+        Operation::RunOnce { key, command: Bytes::from(command) }
     })
 }
 
@@ -68,6 +84,36 @@ impl World<'_> {
         }
         self.counts.strandings += 1;
         self.run_for(Duration::from_secs(3))
+    }
+
+    /// After a batch with attempts of the route, a node must have the read of the first one.
+    pub(super) fn check_memos(
+        &self,
+        node: NodeId,
+        slot: Slot,
+        batch: &[u8],
+        outcomes: &[Outcome],
+    ) -> Result<(), String> {
+        let Some(running) = self.running.get(&node) else { return Ok(()) };
+        // Excluded: a replica that has applied further slots. Its keys may have expired.
+        if running.replica.next().0 != slot.0 + 1 {
+            return Ok(());
+        }
+        let Some(commands) = Commands::<&[u8]>::decode(batch) else { return Ok(()) };
+        for (entry, outcome) in commands.entries.iter().zip(outcomes) {
+            if let Operation::RunOnce { key, .. } = &entry.operation
+                && key.text().ends_with(AFTER_READ)
+                && matches!(outcome, Outcome::Replied(_))
+            {
+                let key = IdempotencyKey::new(key.text(), b"");
+                let stored = running.replica.query_for(IDENTITY, self.now, &ReadMemo::lookup(&key));
+                let read = ReadMemo::from_answer(&key, &stored.unwrap_or_default()).take(QUERY);
+                if read.as_ref().is_none_or(|read| read.answer[..] != [1]) {
+                    return Err(format!("keys: {node:?} replays {read:?} for {key:?}"));
+                }
+            }
+        }
+        Ok(())
     }
 
     /// The only leader, once it has applied its first batch. Until then it may refuse commands.
