@@ -5,6 +5,7 @@ use std::time::Duration;
 use std::{env, process};
 
 use paxos_actors::{Context, RestoreError, StateMachine, Time};
+use paxos_core::FrameworkVersion;
 use paxos_testkit::{Finding, FindingKind, check};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -254,4 +255,27 @@ fn a_timer_that_changes_nothing_is_named_and_one_that_works_in_steps_passes() {
     let stuck = check::<Chores<0>>().commands(|_, _| ()).try_run();
     assert_finds(stuck, FindingKind::NoProgress, &["`on_timer`", r#""open":3"#]);
     check::<Chores<1>>().commands(|_, _| ()).run();
+}
+
+/// Counts its commands, and panics under the rules of an older release.
+#[derive(Default, Serialize, Deserialize)]
+struct LatestRules(u64);
+
+impl StateMachine for LatestRules {
+    type Command = ();
+    type Reply = ();
+    type Query = ();
+    type Answer = ();
+
+    fn apply(&mut self, context: &mut Context<'_>, (): ()) {
+        assert_eq!(context.framework_version(), FrameworkVersion::LATEST);
+        self.0 += 1;
+    }
+
+    fn query(&self, (): ()) {}
+}
+
+#[test]
+fn commands_run_under_the_rules_of_a_new_cluster() {
+    check::<LatestRules>().commands(|_, _| ()).seeds(0..10).run();
 }
