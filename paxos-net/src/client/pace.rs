@@ -34,6 +34,10 @@ impl Client {
 
     /// The least time that an adaptive timeout allows; zero if the timeout is exact.
     pub(super) fn adaptive_timeout(&self) -> Duration {
+        // Every call asks, and the pace needs a lock.
+        if self.timeout_round_trips == 0 {
+            return Duration::ZERO;
+        }
         let pace = self.inner.nodes.dialer().delays.pace();
         self.round_trip().max(pace) * self.timeout_round_trips
     }
