@@ -259,6 +259,6 @@ impl SnapshotStore {
 fn unreadable(end: Slot, RestoreError(reason): &RestoreError) -> String {
     format!(
         "the service cannot decode its own snapshot of every slot below {end}. The node discards \
-         the snapshot and keeps its log, which grows in memory and on disk{SERVICE_REASON}{reason}"
+         the snapshot and keeps its log, which grows on disk{SERVICE_REASON}{reason}"
     )
 }
