@@ -3,8 +3,8 @@
 //! Each round measures the capacity, and then offers a quarter of it, twice of it, and a quarter
 //! again, for long enough that the backlog can drain.
 
-use std::cell::{Cell, RefCell};
-use std::ops::Range;
+use std::cell::RefCell;
+use std::hint::black_box;
 use std::path::Path;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
@@ -37,6 +37,9 @@ const STEP: Duration = Duration::from_millis(50);
 /// The cluster is normal from the first of this many normal steps in a row.
 const NORMAL_STEPS: usize = 10;
 
+/// An upper limit for the memory of a waiting call and its task.
+const CALL_BYTES: f64 = 1024.0;
+
 /// The clients of the measurement.
 #[derive(Args)]
 pub struct Overload {
@@ -49,6 +52,9 @@ pub struct Overload {
     /// Calls in progress on each connection; with 0, calls wait until their timeout
     #[arg(long, default_value_t = 64)]
     call_limit: usize,
+    /// Let waiting calls use memory for the first time, which is slow in some virtual machines
+    #[arg(long)]
+    new_memory: bool,
 }
 
 /// The calls that were due in a period. Each latency is in µs from the time at which it was due.
@@ -58,10 +64,6 @@ struct Period {
     refused: Histogram<u64>,
     failed: u64,
     last_success: Instant,
-    /// The successes of all periods, from the start of this one until its last success. Some
-    /// connections drain their backlog early, and then serve later calls.
-    successes_meanwhile: Range<u64>,
-    all_successes: Rc<Cell<u64>>,
 }
 
 /// An open loop of increments.
@@ -74,7 +76,6 @@ struct Arrivals {
     /// The end of the last period.
     end: Instant,
     has_call_limit: bool,
-    successes: Rc<Cell<u64>>,
 }
 
 impl Overload {
@@ -127,6 +128,11 @@ impl Overload {
         let capacity = self.capacity(clients.clone(), command.clone(), warm_up, duration).await?;
         let changes_before = leader_changes(&observer).await?;
 
+        if self.call_limit == 0 && !self.new_memory {
+            let calls = OVERLOAD_FACTOR * capacity * duration.as_secs_f64();
+            warm_up_memory((calls * CALL_BYTES) as usize);
+        }
+
         let limited = |client: Client| match self.call_limit {
             0 => client,
             limit => client.with_call_limit(limit),
@@ -138,7 +144,6 @@ impl Overload {
             sent: 0,
             end: Instant::now(),
             has_call_limit: self.call_limit > 0,
-            successes: Rc::default(),
         };
         let before = arrivals.offer(capacity / NORMAL_DIVISOR, duration / 4).await?;
         let during = arrivals.offer(OVERLOAD_FACTOR * capacity, duration).await?;
@@ -151,8 +156,7 @@ impl Overload {
 
         let during = during.borrow();
         let seconds = duration.max(during.last_success - during.start).as_secs_f64();
-        let successes = &during.successes_meanwhile;
-        let per_second = (successes.end - successes.start) as f64 / seconds;
+        let per_second = during.succeeded.len() as f64 / seconds;
         let offered = during.succeeded.len() + during.refused.len() + during.failed;
         let before = before.borrow();
         let is_normal = |step: &Rc<RefCell<Period>>| step.borrow().is_like(&before);
@@ -193,16 +197,9 @@ impl Overload {
 impl Arrivals {
     /// Starts calls at this rate. The period is complete once they have ended.
     async fn offer(&mut self, rate: f64, length: Duration) -> anyhow::Result<Rc<RefCell<Period>>> {
-        let start = self.end;
-        let period = Rc::new(RefCell::new(Period {
-            start,
-            succeeded: Histogram::new(2)?,
-            refused: Histogram::new(2)?,
-            failed: 0,
-            last_success: start,
-            successes_meanwhile: self.successes.get()..self.successes.get(),
-            all_successes: self.successes.clone(),
-        }));
+        let (start, succeeded, refused) = (self.end, Histogram::new(2)?, Histogram::new(2)?);
+        let period = Period { start, succeeded, refused, failed: 0, last_success: start };
+        let period = Rc::new(RefCell::new(period));
         self.end += length;
         let mut now = Instant::now();
         for number in 0..(rate * length.as_secs_f64()) as u64 {
@@ -254,8 +251,6 @@ impl Period {
             Ok(_) => {
                 self.succeeded += micros;
                 self.last_success = now;
-                self.all_successes.update(|count| count + 1);
-                self.successes_meanwhile.end = self.all_successes.get();
             }
             Err(ClientError::Busy) => self.refused += micros,
             Err(_) => self.failed += 1,
@@ -267,6 +262,12 @@ impl Period {
         self.refused.len() + self.failed == 0
             && millis(&self.succeeded, 0.5) <= 2.0 * millis(&normal.succeeded, 0.5)
     }
+}
+
+/// Leaves the allocator with this much memory that has been used before.
+fn warm_up_memory(bytes: usize) {
+    paxos_allocator::keep_freed_memory();
+    black_box(vec![vec![1_u8; 1 << 20]; bytes >> 20]);
 }
 
 fn millis(micros: &Histogram<u64>, quantile: f64) -> f64 {
