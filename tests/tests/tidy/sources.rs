@@ -129,6 +129,8 @@ fn code_that_runs_in_virtual_time_depends_on_no_real_clock_or_randomness() {
         "log/read_times.rs",
         "log/recovery.rs",
         "check/diagnosis.rs",
+        // The time for shrinking, between the runs. It does not affect whether a seed fails.
+        "check/shrink_budget.rs",
         // The time limit of a query, which takes no virtual time.
         "database/reader.rs",
         // The instants come from quinn, which reads the clock of tokio.
