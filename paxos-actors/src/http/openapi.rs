@@ -79,7 +79,8 @@ impl Description {
         api["components"]["securitySchemes"]["token"] = json!({
             "type": "http",
             "scheme": "bearer",
-            "description": "The file `http-token` of the node. A client certificate replaces it.",
+            "description": "The token of a user, if the service has users, or the file \
+                            `http-token` of the node. A client certificate replaces it.",
         });
         api["security"] = json!([{ "token": [] }, {}]);
         api["servers"] = json!([{ "url": public_url.map_or("/".to_owned(), ToString::to_string) }]);

@@ -9,7 +9,7 @@ use crate::runtime::health::SERVICE_REASON;
 use crate::runtime::service::AnyReplica;
 
 /// A correction within the same version would make the replicas differ.
-const ADVICE: &str = "correct the service in a new `VERSION`";
+const ADVICE: &str = "repair the state with a command, or correct the service in a new `VERSION`";
 
 /// A timer that may still make progress causes a warning when it has been overdue for this long.
 const PORTIONS_TIME_MAX: Duration = Duration::from_secs(3600);
