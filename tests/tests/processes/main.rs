@@ -52,5 +52,6 @@ mod service_versions;
 mod services;
 mod shells;
 mod snapshots;
+mod threads;
 mod torture;
 mod unread_output;

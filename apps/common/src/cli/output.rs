@@ -104,13 +104,19 @@ pub fn write_line(line: &str) -> io::Result<()> {
     stdout.flush()
 }
 
-/// Writes to stdout from a thread of its own, and ignores errors: a closed stdout or a full pipe
-/// must not stop the node.
+/// Writes to stdout from a thread of its own, and ignores errors: a closed stdout, a full pipe or
+/// a lack of threads must not stop the node.
 pub(crate) fn announce(text: String) {
-    thread::spawn(move || {
+    let started = thread::Builder::new().spawn(move || {
         let mut stdout = io::stdout().lock();
         stdout.write_all(text.as_bytes()).and_then(|()| stdout.flush()).ok();
     });
+    if let Err(error) = started {
+        stderr::write(format!(
+            "warning: the system provides no thread to write to stdout: {error}. Check the limits \
+             on memory and threads\n"
+        ));
+    }
 }
 
 #[cfg(test)]

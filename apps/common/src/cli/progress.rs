@@ -27,13 +27,14 @@ impl Progress {
         let bytes = Arc::<AtomicU64>::default();
         let (running, ended) = channel();
         let counted = bytes.clone();
-        let thread = thread::spawn(move || {
+        let thread = thread::Builder::new().spawn(move || {
             while ended.recv_timeout(INTERVAL) == Err(RecvTimeoutError::Timeout) {
                 let amount = amount(counted.load(Ordering::Relaxed), total);
                 output.message(format_args!("{step}: {amount}{} s", began.elapsed().as_secs()));
             }
         });
-        Progress { bytes, thread: Some((running, thread)) }
+        // Without a thread, the step runs silently.
+        Progress { bytes, thread: thread.ok().map(|thread| (running, thread)) }
     }
 
     pub(crate) fn add(&self, bytes: usize) {

@@ -4,7 +4,7 @@
 use std::io::{self, Write};
 use std::sync::LazyLock;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
+use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
 use std::thread;
 use std::time::Duration;
 
@@ -38,7 +38,8 @@ enum Job {
 impl Writer {
     fn start() -> Writer {
         let (queue, jobs) = sync_channel(QUEUE_MAX);
-        thread::spawn(move || work(&jobs));
+        // A panic here would deadlock, because its hook needs this writer.
+        thread::Builder::new().spawn(move || work(&jobs)).ok();
         Writer { queue, dropped: AtomicU64::new(0) }
     }
 }
@@ -92,8 +93,15 @@ fn formatted(level: Level, text: Vec<u8>) -> Vec<u8> {
 }
 
 fn enqueue(text: Vec<u8>) {
-    if WRITER.queue.try_send(Job::Write(text)).is_err() {
-        WRITER.dropped.fetch_add(1, Ordering::Relaxed);
+    match WRITER.queue.try_send(Job::Write(text)) {
+        Ok(()) => {}
+        // The system has provided no thread for the writer.
+        Err(TrySendError::Disconnected(Job::Write(text))) => {
+            io::stderr().write_all(&text).ok();
+        }
+        Err(_) => {
+            WRITER.dropped.fetch_add(1, Ordering::Relaxed);
+        }
     }
 }
 
