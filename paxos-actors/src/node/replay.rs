@@ -15,7 +15,7 @@ use crate::actors::state::database::folder::database_of;
 use crate::config::start_error::StartError;
 use crate::database::{applied_position_of, head_of};
 use crate::log::{Directory, SnapshotContent, Snapshots, snapshot_name};
-use crate::runtime::service::{AnyService, BoxedReplica};
+use crate::runtime::service::{AnyService, ApplyError, BoxedReplica};
 
 /// A database commits after this many bytes of values, or as many as the head of its replica has.
 const COMMIT_BYTES: usize = 1 << 20;
@@ -33,8 +33,25 @@ pub struct LogReplay {
 
 /// Why a stored state cannot be read, continued or saved.
 #[derive(Debug, Error)]
-#[error("{0}")]
-pub struct LogReplayError(String);
+#[error("{message}")]
+pub struct LogReplayError {
+    message: String,
+    is_panic: bool,
+}
+
+impl LogReplayError {
+    /// The exit code for a program: 70 after a panic of the service, and otherwise 74.
+    pub fn exit_code(&self) -> u8 {
+        if self.is_panic { 70 } else { 74 }
+    }
+
+    fn of_apply(error: ApplyError) -> Self {
+        let ApplyError::Panicked(panic) = error else { return failed(StartError::from(error)) };
+        let advice = "correct the service that has written this log, so that this call returns";
+        let message = format!("{}. The source is unchanged: {advice}", panic.description);
+        LogReplayError { message, is_panic: true }
+    }
+}
 
 impl LogReplay {
     /// Begins with a snapshot file of the service `S`. Its database is imported below `scratch`.
@@ -79,7 +96,7 @@ impl LogReplay {
         let value = &*original_value(value);
         let slot = self.next_slot();
         self.replica.plan_drops(&Vec::from_iter(self.verdicts.drops_in(slot)));
-        self.replica.apply(slot, value, None).map_err(StartError::from).map_err(failed)?;
+        self.replica.apply(slot, value, None).map_err(LogReplayError::of_apply)?;
         let Some(database) = self.replica.database() else { return Ok(()) };
         database.take_error().map_or(Ok(()), Err).map_err(failed)?;
         self.commit_in = self.commit_in.saturating_sub(value.size().max(1));
@@ -206,7 +223,7 @@ impl LogReplay {
 }
 
 pub(super) fn failed(why: impl Display) -> LogReplayError {
-    LogReplayError(why.to_string())
+    LogReplayError { message: why.to_string(), is_panic: false }
 }
 
 fn copy_folder(from: &Path, to: &Path) -> io::Result<()> {

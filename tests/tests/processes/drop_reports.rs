@@ -10,8 +10,9 @@ use paxos_net::internal::read_failure;
 use paxos_net::protocol::Refused;
 use paxos_net::{Client, ClientConfig, ClientError};
 use paxos_tests::processes::cluster::path_text;
-use paxos_tests::processes::failing::FAILING;
-use paxos_tests::processes::output::run;
+use paxos_tests::processes::failing::{CORRECTED, FAILING, program_with};
+use paxos_tests::processes::output::{run, run_command};
+use paxos_tests::processes::process::app_command;
 use paxos_tests::processes::wait::TIMEOUT;
 use paxos_tests::processes::{Cluster, FailingCluster, until};
 use serde_json::{Value, json};
@@ -88,6 +89,7 @@ fn the_caller_and_every_display_learn_of_a_drop() {
     let identity = cluster.client_config().credentials.identity().name();
     let text = format!("command {index} of {identity} in slot {slot}");
     await_output(cluster, "status --check", 0, &text);
+    await_output(cluster, "status", 0, "add memory");
     await_output(cluster, "doctor", 1, &text);
     await_output(cluster, "drops list", 0, &text);
     let show = format!("drops show {slot}");
@@ -142,6 +144,26 @@ fn an_admin_reads_a_command_beyond_a_frame_from_the_only_node_that_has_it() {
     let text = await_output(cluster, &format!("drops show {slot}"), 0, "without a message");
     assert!(!text.contains(['\u{1b}', '\u{202e}']));
     assert!(serde_json::from_str::<Command>(text.lines().last().unwrap()).unwrap() == command);
+}
+
+#[test]
+fn a_panic_during_a_restore_is_a_fault_of_the_service() {
+    let mut nodes = FailingCluster::create("memory", &["init"]);
+    nodes.start_all(CORRECTED);
+    nodes.counter(&["incr", "panic"]).assert_ok();
+    nodes.cluster.await_caught_up();
+    // The next vote also syncs the record that this command is chosen.
+    nodes.await_serving();
+    nodes.kill_all();
+    let source = nodes.cluster.node_folder(1);
+    let target = nodes.cluster.folder().join("restored");
+    let mut restore = app_command(program_with("memory"), ["restore", path_text(&source)]);
+    restore.args(["--nodes", nodes.cluster.address(1), "--dir", path_text(&target)]);
+    restore.env("FAILS", FAILING).env_remove("STORE");
+    let output = run_command(restore);
+    assert_eq!(output.code, Some(70), "{output:?}");
+    assert!(output.stderr.contains("the service that has written this log"), "{output:?}");
+    assert!(!output.stderr.contains("start the nodes"), "{output:?}");
 }
 
 #[test]

@@ -120,7 +120,7 @@ impl AnyService {
 pub(crate) enum ApplyError {
     Undecodable(Undecodable),
     Types(String),
-    Panicked(String),
+    Panicked(panics::SlotPanic),
     Database(DatabaseError),
     /// The note or the ledger cannot be written.
     Disk(DiskError),
@@ -145,7 +145,7 @@ impl From<ApplyError> for StartError {
         match error {
             ApplyError::Undecodable(slot) => Self::Undecodable(slot),
             ApplyError::Types(reason) => Self::Types(reason),
-            ApplyError::Panicked(report) => Self::Panicked(report),
+            ApplyError::Panicked(report) => Self::Panicked(report.to_string()),
             ApplyError::Database(error) => Self::Database(error),
             ApplyError::Disk(error) => Self::Open(OpenError::Log(error.into())),
             ApplyError::Aborted => unreachable!("only a running node can be aborted"),
@@ -158,7 +158,7 @@ impl From<ApplyError> for Failure {
         match error {
             ApplyError::Undecodable(slot) => Self::Undecodable(slot),
             ApplyError::Types(reason) => Self::Types(reason),
-            ApplyError::Panicked(report) => Self::Panicked(report),
+            ApplyError::Panicked(report) => Self::Panicked(report.to_string()),
             ApplyError::Database(error) => Self::Database(error),
             ApplyError::Disk(error) => Self::Log(error.into()),
             ApplyError::Aborted => Self::Stopped,

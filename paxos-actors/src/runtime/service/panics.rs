@@ -9,6 +9,7 @@ use std::sync::{Once, OnceLock};
 use bytes::Bytes;
 use paxos_core::encoding::marks;
 use paxos_core::{Slot, Value};
+use thiserror::Error;
 
 use super::logged_command::LoggedCommand;
 
@@ -23,6 +24,15 @@ pub(super) enum ServiceCall {
     /// The command with this index.
     Command(u32),
     Hook(&'static str),
+}
+
+/// A panic of the service in a slot, with advice for the operator of a node.
+#[derive(Debug, Error)]
+#[error("{description}. Nothing is lost: {advice}")]
+pub(crate) struct SlotPanic {
+    /// The message, the slot and the call.
+    pub(crate) description: String,
+    advice: &'static str,
 }
 
 thread_local! {
@@ -80,7 +90,7 @@ pub(super) fn catch_in_slot<T>(
     value: &Value,
     decode: Decoder,
     apply: impl FnOnce() -> T,
-) -> Result<T, String> {
+) -> Result<T, SlotPanic> {
     CALL.set(None);
     if cfg!(panic = "abort") {
         static HOOK: Once = Once::new();
@@ -97,7 +107,7 @@ fn extend_panic_hook() {
     panic::set_hook(Box::new(move |panic| {
         previous(panic);
         if let Ok(Some((slot, value, decode))) = APPLYING.try_with(RefCell::take) {
-            let text = report(slot, &value, decode, &message(panic.payload()));
+            let text = report(slot, &value, decode, &message(panic.payload())).to_string();
             match ABORT_WRITER.get() {
                 Some(write) => write(&text),
                 None => drop(writeln!(io::stderr(), "{text}")),
@@ -106,7 +116,7 @@ fn extend_panic_hook() {
     }));
 }
 
-fn report(slot: Slot, value: &Value, decode: Decoder, message: &str) -> String {
+fn report(slot: Slot, value: &Value, decode: Decoder, message: &str) -> SlotPanic {
     if let Some(report) = REPORT.take() {
         report(message);
     }
@@ -118,7 +128,7 @@ fn report(slot: Slot, value: &Value, decode: Decoder, message: &str) -> String {
         }
         _ => "correct the service so that this call returns, and start the nodes again",
     };
-    format!("the service panicked ({message}) {place}. Nothing is lost: {advice}")
+    SlotPanic { description: format!("the service panicked ({message}) {place}"), advice }
 }
 
 fn place(Slot(slot): Slot, call: Option<ServiceCall>, value: &Value, decode: Decoder) -> String {

@@ -200,7 +200,7 @@ impl ClusterHealth {
         for command in drops.recent.iter().rev().filter(is_new) {
             let text = format!(
                 "the cluster has dropped {command}, because every replica had failed in it: read \
-                 it with `drops show {}`, and correct the service",
+                 it with `drops show {}`, and correct the service, or add memory if it ran out",
                 command.slot.0
             );
             self.findings.push(HealthFinding::new(Symptom::CommandDropped, None, text));

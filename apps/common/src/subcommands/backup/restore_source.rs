@@ -137,7 +137,8 @@ fn salvage(
     warn: &dyn Fn(&str),
 ) -> anyhow::Result<CheckedBackup> {
     let salvaged = node.salvage(last, scratch).map_err(|error| {
-        Fault::new(Exit::Disk, format!("cannot restore {}: {error}", path.display()))
+        let exit = Exit::of_code(error.exit_code());
+        Fault::new(exit, format!("cannot restore {}: {error}", path.display()))
     })?;
     for text in &salvaged.damage {
         warn(text);

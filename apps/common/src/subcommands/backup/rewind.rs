@@ -45,8 +45,9 @@ pub(super) fn state_at<S: StateMachine>(
     if DatedSlot::of(&base).slot == last {
         return Ok(path);
     }
-    let failed = |error| {
-        Fault::new(Exit::Disk, format!("cannot apply the log to {}: {error}", path.display()))
+    let failed = |error: LogReplayError| {
+        let exit = Exit::of_code(error.exit_code());
+        Fault::new(exit, format!("cannot apply the log to {}: {error}", path.display()))
     };
     let mut replay = LogReplay::open::<S>(folder.label.cluster, &path, scratch).map_err(failed)?;
     find_drops(&mut replay, folder, base.clone(), last, warn).map_err(failed)?;
