@@ -45,8 +45,8 @@ impl Inspection {
         Ok(Inspection { disk, identity, reader, keeps_values: true, _lock: lock })
     }
 
-    /// Starts to read a log whose identity file and records have another layout. Only the reports
-    /// have the values.
+    /// Starts to read a log with another layout of its identity file and records. The values are
+    /// reported, but not kept in memory.
     pub(crate) fn with_layout(
         mut disk: Box<dyn Disk + Send>,
         identity: DataIdentity,

@@ -15,7 +15,7 @@ use super::{Client, ClientError, Read, ReadSource};
 #[derive(Clone, Debug, Default)]
 pub struct SharedBasis {
     inputs: Arc<Mutex<RequestInputs>>,
-    /// The caller can fetch its memo, so that must contain no answer to another identity.
+    /// The caller can fetch its memo, which must not reveal answers to another identity.
     has_other_identity: bool,
 }
 
@@ -34,7 +34,7 @@ struct EarlierReads {
 }
 
 impl SharedBasis {
-    /// Adds an input that is no query.
+    /// Adds an input other than a query.
     pub fn add(&self, value: &[u8]) {
         let mut inputs = self.inputs.lock();
         let number = inputs.basis.begin();

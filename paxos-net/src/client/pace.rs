@@ -34,7 +34,7 @@ impl Client {
 
     /// The least time that an adaptive timeout allows; zero if the timeout is exact.
     pub(super) fn adaptive_timeout(&self) -> Duration {
-        // Every call asks, and the pace needs a lock.
+        // This runs for every call, and reading the pace takes a lock.
         if self.timeout_round_trips == 0 {
             return Duration::ZERO;
         }

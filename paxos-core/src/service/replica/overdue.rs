@@ -2,8 +2,8 @@
 //!
 //! A timer may do its work in portions, so it is *stuck* only if a call has changed nothing.
 //!
-//! Invariant: this is no part of the replicated state. It decides only when the leader proposes a
-//! batch, and never what a batch does.
+//! Invariant: this is not part of the replicated state. It decides only when the leader proposes
+//! a batch, and never what a batch does.
 
 use std::time::Duration;
 
