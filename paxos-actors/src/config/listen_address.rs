@@ -116,10 +116,17 @@ fn resolve(address: &str) -> io::Result<Vec<SocketAddr>> {
 /// parallel, because each may wait for a silent name server.
 fn resolve_peers(cluster: &ClusterFile, me: NodeId) -> Vec<Vec<SocketAddr>> {
     thread::scope(|scope| {
-        let peers = cluster.nodes.iter().filter(|(node, _)| **node != me);
-        let lookups: Vec<_> = peers.map(|(_, address)| scope.spawn(|| resolve(address))).collect();
-        let results = lookups.into_iter().map(|lookup| lookup.join().ok()?.ok());
-        results.map(Option::unwrap_or_default).collect()
+        let mut lookups = Vec::new();
+        let mut found = Vec::new();
+        for (_, address) in cluster.nodes.iter().filter(|(node, _)| **node != me) {
+            let look_up = move || resolve(address).unwrap_or_default();
+            match thread::Builder::new().spawn_scoped(scope, look_up) {
+                Ok(thread) => lookups.push(thread),
+                Err(_) => found.push(look_up()),
+            }
+        }
+        found.extend(lookups.into_iter().map(|lookup| lookup.join().unwrap_or_default()));
+        found
     })
 }
 

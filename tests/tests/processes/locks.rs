@@ -187,6 +187,11 @@ fn the_lock_is_released_if_the_command_cannot_be_started() {
     }
     Process::start(command("1h", fits)).wait().assert_error(126, &["cannot be started"]);
     await_free(&cluster, 1);
+
+    let mut without_threads = command("1h", 0);
+    without_threads.env("RUST_MIN_STACK", (usize::MAX / 4).to_string());
+    Process::start(without_threads).wait().assert_error(126, &["cannot be started"]);
+    await_free(&cluster, 2);
 }
 
 #[test]

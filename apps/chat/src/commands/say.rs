@@ -5,6 +5,7 @@ use std::pin::pin;
 use std::thread;
 use std::time::Duration;
 
+use anyhow::Context;
 use chat::MessageIds;
 use chat::client::say;
 use chat::machine::{LINES_MAX, check_text};
@@ -90,7 +91,9 @@ impl SayInRoom {
             return Ok(Exit::Done);
         }
         let (give, lines) = channel(WAITING_MAX);
-        thread::spawn(move || read(io::stdin().lock(), |line| give.blocking_send(line).is_ok()));
+        thread::Builder::new()
+            .spawn(move || read(io::stdin().lock(), |line| give.blocking_send(line).is_ok()))
+            .context("cannot start a thread to read stdin")?;
         block_on(unless_stopped(self.say_all(output, lines)))
     }
 

@@ -4,14 +4,19 @@
 use std::future::Future;
 use std::io::{self, Read};
 use std::thread;
+use std::time::Duration;
 
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::io::Errno;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::oneshot;
+use tokio::time::sleep;
 
 use crate::cli::exit::Exit;
-use crate::cli::system;
+use crate::cli::{stderr, system};
+
+/// The interval between two attempts to start a thread.
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Receives SIGINT and SIGTERM from the moment it is created.
 pub struct Signals {
@@ -75,26 +80,59 @@ pub async fn while_read(work: impl Future<Output = anyhow::Result<Exit>>) -> any
 
 /// Resolves when stdout is a pipe or a terminal that was closed at the other end.
 async fn stdout_closed() {
-    let (sender, closed) = oneshot::channel();
-    thread::spawn(move || {
+    let wait = || {
         let stdout = io::stdout();
         // Without requested events, only an error or the end of the connection is reported.
         let mut polled = [PollFd::new(&stdout, PollFlags::empty())];
         while poll(&mut polled, None).is_err_and(|error| error == Errno::INTR) {}
-        sender.send(()).ok();
-    });
-    closed.await.ok();
+    };
+    watch_on_thread("stdout", thread::Builder::new, wait).await;
 }
 
 /// Resolves when stdin is closed. A separate thread reads it, because not every stdin can be
 /// polled.
 pub async fn stdin_closed() {
-    let (sender, closed) = oneshot::channel();
-    thread::spawn(move || {
+    let wait = || {
         let mut bytes = [0; 256];
         while io::stdin().read(&mut bytes).is_ok_and(|count| count > 0) {}
-        // The receiver is gone if the process stops for another reason.
-        sender.send(()).ok();
-    });
-    closed.await.ok();
+    };
+    watch_on_thread("stdin", thread::Builder::new, wait).await;
+}
+
+/// Resolves when `wait` has returned. A lack of threads delays it, and does not stop the process.
+async fn watch_on_thread(stream: &str, mut builder: impl FnMut() -> thread::Builder, wait: fn()) {
+    let mut has_warned = false;
+    loop {
+        let (sender, closed) = oneshot::channel();
+        let started = builder().spawn(move || {
+            wait();
+            // The receiver is gone if the process stops for another reason.
+            sender.send(()).ok();
+        });
+        let Err(error) = started else {
+            closed.await.ok();
+            return;
+        };
+        if !has_warned {
+            has_warned = true;
+            stderr::write(format!(
+                "warning: the system provides no thread to watch {stream}: {error}. Check the \
+                 limits on memory and threads\n"
+            ));
+        }
+        sleep(RETRY_INTERVAL).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_watch_waits_until_its_thread_can_start() {
+        let mut stacks = [usize::MAX / 4, 1 << 20].into_iter();
+        let builder = || thread::Builder::new().stack_size(stacks.next().unwrap());
+        watch_on_thread("a test", builder, || {}).await;
+        assert_eq!(stacks.next(), None);
+    }
 }

@@ -8,6 +8,7 @@ use std::thread;
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process_group, waitid};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc::{Receiver, Sender, channel};
+use tokio::sync::oneshot;
 
 use crate::commands::control_group::ControlGroup;
 use crate::commands::process_info::ProcessInfo;
@@ -45,11 +46,18 @@ impl ProcessGroup {
         // If SIGCHLD is ignored, which is inherited from the parent process, the system reaps
         // children and discards their status. Installing a signal handler prevents that.
         drop(signal(SignalKind::child())?);
+        let (sender, changes) = channel(CHANGES_MAX);
+        let (id_sender, started) = oneshot::channel();
+        // The thread starts first, so that the command never runs without it.
+        thread::Builder::new().spawn(move || {
+            if let Ok(id) = started.blocking_recv() {
+                watch(id, &sender);
+            }
+        })?;
         let child = command.process_group(0).spawn()?;
         let id = i32::try_from(child.id()).ok().and_then(Pid::from_raw);
         let id = id.ok_or_else(|| io::Error::other("the child has no process id"))?;
-        let (sender, changes) = channel(CHANGES_MAX);
-        thread::spawn(move || watch(id, &sender));
+        id_sender.send(id).ok();
         Ok(ProcessGroup { child, id, changes, control_group })
     }
 

@@ -75,7 +75,7 @@ impl Dashboard {
     /// within a tokio runtime.
     ///
     /// # Errors
-    /// If the terminal cannot be used.
+    /// If the terminal cannot be used, or a thread cannot start.
     pub fn open(client: Client) -> io::Result<Self> {
         let (sender, observations) = watch::channel(Overview::default());
         let mut observing = JoinSet::new();
@@ -88,7 +88,10 @@ impl Dashboard {
         });
         let (key_sender, keys) = mpsc::channel(KEYS_MAX);
         let terminal = ratatui::try_init()?;
-        thread::spawn(move || read_keys(&key_sender));
+        if let Err(error) = thread::Builder::new().spawn(move || read_keys(&key_sender)) {
+            ratatui::restore();
+            return Err(io::Error::other(format!("cannot start a thread to read keys: {error}")));
+        }
         let samples = interval(INTERVAL);
         let leaders = VecDeque::new();
         Ok(Dashboard { terminal, keys, observations, samples, leaders, _observing: observing })

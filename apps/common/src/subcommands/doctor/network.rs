@@ -118,9 +118,17 @@ fn resolve(address: &str) -> Vec<SocketAddr> {
 /// Probes the addresses of a node in parallel, and returns the answer that explains most.
 fn probe_all(targets: &[SocketAddr], limit: Duration) -> Option<(Host, SocketAddr)> {
     thread::scope(|scope| {
-        let start = |target| scope.spawn(move || (probe(target, limit), target));
-        let probes: Vec<_> = targets.iter().copied().take(TARGETS_MAX).map(start).collect();
-        probes.into_iter().filter_map(|probe| probe.join().ok()).min()
+        let mut probes = Vec::new();
+        let mut answers = Vec::new();
+        for &target in targets.iter().take(TARGETS_MAX) {
+            let run = move || (probe(target, limit), target);
+            match thread::Builder::new().spawn_scoped(scope, run) {
+                Ok(thread) => probes.push(thread),
+                Err(_) => answers.push(run()),
+            }
+        }
+        answers.extend(probes.into_iter().filter_map(|probe| probe.join().ok()));
+        answers.into_iter().min()
     })
 }
 
