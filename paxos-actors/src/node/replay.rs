@@ -15,7 +15,7 @@ use crate::actors::state::database::folder::database_of;
 use crate::config::start_error::StartError;
 use crate::database::{applied_position_of, head_of};
 use crate::log::{Directory, SnapshotContent, Snapshots, snapshot_name};
-use crate::runtime::service::{AnyService, ApplyError, BoxedReplica};
+use crate::runtime::service::{AnyService, ApplyError, BoxedReplica, panics};
 
 /// A database commits after this many bytes of values, or as many as the head of its replica has.
 const COMMIT_BYTES: usize = 1 << 20;
@@ -47,9 +47,7 @@ impl LogReplayError {
 
     fn of_apply(error: ApplyError) -> Self {
         let ApplyError::Panicked(panic) = error else { return failed(StartError::from(error)) };
-        let advice = "correct the service that has written this log, so that this call returns";
-        let message = format!("{}. The source is unchanged: {advice}", panic.description);
-        LogReplayError { message, is_panic: true }
+        LogReplayError { message: panic.to_string(), is_panic: true }
     }
 }
 
@@ -96,7 +94,8 @@ impl LogReplay {
         let value = &*original_value(value);
         let slot = self.next_slot();
         self.replica.plan_drops(&Vec::from_iter(self.verdicts.drops_in(slot)));
-        self.replica.apply(slot, value, None).map_err(LogReplayError::of_apply)?;
+        panics::offline(|| self.replica.apply(slot, value, None))
+            .map_err(LogReplayError::of_apply)?;
         let Some(database) = self.replica.database() else { return Ok(()) };
         database.take_error().map_or(Ok(()), Err).map_err(failed)?;
         self.commit_in = self.commit_in.saturating_sub(value.size().max(1));

@@ -26,12 +26,12 @@ pub(super) enum ServiceCall {
     Hook(&'static str),
 }
 
-/// A panic of the service in a slot, with advice for the operator of a node.
+/// A panic of the service in a slot, with advice for the operator.
 #[derive(Debug, Error)]
-#[error("{description}. Nothing is lost: {advice}")]
+#[error("{description}. {advice}")]
 pub(crate) struct SlotPanic {
     /// The message, the slot and the call.
-    pub(crate) description: String,
+    description: String,
     advice: &'static str,
 }
 
@@ -44,6 +44,8 @@ thread_local! {
     static APPLYING: RefCell<Option<(Slot, Value, Decoder)>> = const { RefCell::new(None) };
     /// Set while a command of a watched slot runs.
     static REPORT: Cell<Option<CauseReport>> = const { Cell::new(None) };
+    /// Whether this thread applies a stored log outside of a node.
+    static IS_OFFLINE: Cell<bool> = const { Cell::new(false) };
 }
 
 static ABORT_WRITER: OnceLock<fn(&str)> = OnceLock::new();
@@ -102,6 +104,15 @@ pub(super) fn catch_in_slot<T>(
     applied.map_err(|message| report(slot, value, decode, &message))
 }
 
+/// Applies slots outside of a node, where a panic needs other advice. After an abort, no caller
+/// could replace that.
+pub(crate) fn offline<T>(apply: impl FnOnce() -> T) -> T {
+    IS_OFFLINE.set(true);
+    let applied = apply();
+    IS_OFFLINE.set(false);
+    applied
+}
+
 fn extend_panic_hook() {
     let previous = panic::take_hook();
     panic::set_hook(Box::new(move |panic| {
@@ -122,11 +133,19 @@ fn report(slot: Slot, value: &Value, decode: Decoder, message: &str) -> SlotPani
     }
     let place = place(slot, CALL.get(), value, decode);
     let advice = match CALL.get() {
-        Some(ServiceCall::Command(_)) => {
-            "start the nodes again. If every replica fails twice in a new command, the cluster can \
-             drop it. Otherwise correct the service so that this call returns"
+        _ if IS_OFFLINE.get() => {
+            "The source is unchanged: correct the service that has written this log, so that this \
+             call returns"
         }
-        _ => "correct the service so that this call returns, and start the nodes again",
+        Some(ServiceCall::Command(_)) => {
+            "Nothing is lost: start the nodes again. If every replica fails twice in a new \
+             command, the cluster can drop it. Otherwise correct the service so that this call \
+             returns"
+        }
+        _ => {
+            "Nothing is lost: correct the service so that this call returns, and start the nodes \
+             again"
+        }
     };
     SlotPanic { description: format!("the service panicked ({message}) {place}"), advice }
 }
@@ -145,4 +164,16 @@ fn place(Slot(slot): Slot, call: Option<ServiceCall>, value: &Value, decode: Dec
 fn message(panic: &(dyn Any + Send)) -> String {
     let text = panic.downcast_ref::<String>().map(String::as_str);
     marks::printable(text.or(panic.downcast_ref().copied()).unwrap_or("no message"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_report_of_a_node_advises_a_restart() {
+        let text = || report(Slot(7), &Value::Noop, |_| Vec::new(), "a bug").to_string();
+        assert!(offline(text).contains("in slot 7. The source is unchanged"));
+        assert!(text().contains("start the nodes again"));
+    }
 }
