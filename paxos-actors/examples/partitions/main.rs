@@ -25,6 +25,7 @@ use futures_util::future::{join_all, select_all};
 use paxos_actors::node::bootstrap::{CLUSTER_FILE, ExtendedInitOptions, InitOptions, init_with};
 use paxos_actors::{ClientOf, Context, Node, NodeHandle, NodeId, StateMachine};
 use serde::{Deserialize, Serialize};
+use tokio::signal::unix::{SignalKind, signal};
 
 /// The file with the number of partitions. Another number would send keys to the wrong clusters.
 const COUNT_FILE: &str = "partitions";
@@ -112,12 +113,14 @@ async fn serve(folder: &Path, host: NodeId) -> anyhow::Result<()> {
     for (partition, node) in nodes.iter().enumerate() {
         node.while_leader(move |_| async move { println!("leads partition {partition}") });
     }
+    let mut terminate = signal(SignalKind::terminate())?;
     let failures = nodes.iter().map(|node| Box::pin(node.failed()));
     let outcome = tokio::select! {
         (failure, partition, _) = select_all(failures) => {
             Err(anyhow::anyhow!("partition {partition}: {failure}"))
         }
         _ = tokio::signal::ctrl_c() => Ok(()),
+        _ = terminate.recv() => Ok(()),
     };
     join_all(nodes.iter().map(NodeHandle::stop)).await;
     outcome

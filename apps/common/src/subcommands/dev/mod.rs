@@ -246,8 +246,14 @@ impl DevCommand {
             node.abort();
         }
         for node in nodes {
+            let has_stopped = tokio::select! {
+                biased;
+                has_stopped = stop_in_time(node) => has_stopped,
+                // After one Ctrl-C, a child gets two signals: from the terminal and its parent.
+                exit = signals.next(), if self.child_of.is_none() => return result.and(Ok(exit)),
+            };
             // A task can notice the failure of its node first.
-            if stop_in_time(node).await && result.is_err() {
+            if has_stopped && result.is_err() {
                 self.restart_after(node.id(), &node.failed().await);
             }
         }

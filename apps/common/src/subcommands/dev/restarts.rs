@@ -45,7 +45,7 @@ pub(super) async fn supervise(dir: &Path, output: &Output) -> anyhow::Result<Exi
         let status = loop {
             let ended = tokio::select! {
                 biased;
-                _ = signals.next() => return stop(child).await,
+                _ = signals.next() => return stop(child, signals.next()).await,
                 status = child.wait() => Some(status?),
                 () = sleep(POLL_INTERVAL), if restarts > 0 => None,
             };
@@ -100,11 +100,19 @@ fn child_command() -> io::Result<Command> {
     Ok(command)
 }
 
-async fn stop(mut child: Child) -> anyhow::Result<Exit> {
+/// Stops the child in order, or kills it at a second signal.
+async fn stop(mut child: Child, signal: impl Future<Output = Exit>) -> anyhow::Result<Exit> {
     if let Some(id) = child.id().and_then(|id| Pid::from_raw(id as i32)) {
         kill_process(id, Signal::TERM).ok();
     }
-    let status = child.wait().await?;
+    let status = tokio::select! {
+        biased;
+        status = child.wait() => status?,
+        exit = signal => {
+            child.kill().await?;
+            return Ok(exit);
+        }
+    };
     // A child that is still starting has no handlers, so the signal itself ends it.
     let signals = [Signal::TERM, Signal::INT, Signal::HUP].map(|signal| Some(signal.as_raw()));
     Ok(if signals.contains(&status.signal()) { Exit::Done } else { exit_of(status).0 })
@@ -141,4 +149,25 @@ fn drop_text(dir: &Path, place: CommandPlace) -> String {
         "dev: the cluster has dropped a command in slot {slot}, and continues. To read it, run \
          `drops show {slot} --cluster {dir}/cluster.toml --identity {dir}/admin`"
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use std::process::Stdio;
+
+    use tokio::io::AsyncReadExt;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_second_signal_kills_a_child_that_ignores_the_first() {
+        let mut command = Command::new("sh");
+        command.args(["-c", "trap '' TERM; echo; exec sleep 120"]).stdout(Stdio::piped());
+        let mut child = command.spawn().unwrap();
+        let id = Pid::from_raw(child.id().unwrap() as i32).unwrap();
+        child.stdout.take().unwrap().read_u8().await.unwrap();
+        let exit = stop(child, async { Exit::Interrupted }).await.unwrap();
+        assert_eq!(exit, Exit::Interrupted);
+        assert!(rustix::process::test_kill_process(id).is_err());
+    }
 }
