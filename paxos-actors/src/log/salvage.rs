@@ -59,9 +59,17 @@ pub(crate) fn salvage(
     for &number in &present {
         let read = disk.read(&segment::name(number));
         let Ok(bytes) = read.inspect_err(|error| damage.push(error.to_string())) else { continue };
-        let is_sealed = matches!(segment::read_seal(checksum, number, &bytes), Ok(Some(_)));
-        last = number.saturating_add(is_sealed.into());
+        let seal = segment::read_seal(checksum, number, &bytes);
+        let is_sealed = matches!(seal, Ok(Some(_)));
         let IntactFrames { frames, mut holes } = IntactFrames::of(checksum, number, &bytes);
+        // The first segment is created with a frame, and a seal follows a frame in a later one.
+        let needs_frame = number == last && present.last() == Some(&number);
+        if seal.is_err() {
+            holes.insert(0, 0);
+        } else if needs_frame && frames.is_empty() {
+            holes.push(FRAMES_FROM.min(bytes.len()));
+        }
+        last = number.saturating_add(is_sealed.into());
         for (offset, header, body) in frames {
             first = first.max(header.first);
             for record in
@@ -133,5 +141,24 @@ mod tests {
         log.idle().unwrap();
         let (recovered, highest) = salvage(&mut disk, &identity, None, &mut Vec::new()).unwrap();
         assert_eq!((recovered.chosen(Slot::FIRST).len(), highest), (1, Slot(3)));
+    }
+
+    #[test]
+    fn a_damaged_seal_and_a_segment_of_zeros_are_named() {
+        let genesis = Membership::of_voters([(NodeId(1), "n1:1".to_owned())]).unwrap();
+        let role = MemberRole::Voter;
+        let identity = DataIdentity { cluster: ClusterId(7), node: NodeId(1), genesis, role };
+        let name = segment::name(1);
+        let damage_after = |bytes: &[u8]| {
+            let mut disk = MemoryDisk::new().shared();
+            format(&mut disk, &identity).unwrap();
+            disk.write_at(&name, 0, bytes).unwrap();
+            let mut damage = Vec::new();
+            salvage(&mut disk, &identity, None, &mut damage).unwrap();
+            damage.concat()
+        };
+        assert_eq!(damage_after(&[0; FRAMES_FROM]), "");
+        assert!(damage_after(b"no seal").contains(&name));
+        assert!(damage_after(&[0; 2 * FRAMES_FROM]).contains(&name));
     }
 }
