@@ -85,6 +85,11 @@ pub(crate) fn describe(error: &ConnectionError) -> String {
                 ours.join(", ")
             )
         }
+        ConnectionError::ConnectionClosed(close)
+            if close.error_code == TransportErrorCode::CONNECTION_REFUSED =>
+        {
+            "the node is stopping, or has too many new connections: try again".to_owned()
+        }
         ConnectionError::ApplicationClosed(close) => {
             let text = String::from_utf8_lossy(&close.reason);
             format!("closed by the other side: {text} (code {})", close.error_code)
@@ -130,4 +135,19 @@ pub(crate) fn is_certificate(error: &ConnectionError) -> bool {
 /// TLS alerts have their own range of QUIC error codes (RFC 9001, section 4.8).
 fn is_tls(code: u64) -> bool {
     (0x100..0x200).contains(&code)
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+    use quinn::ConnectionClose;
+
+    use super::*;
+
+    #[test]
+    fn a_refused_connection_names_its_possible_causes() {
+        let error_code = TransportErrorCode::CONNECTION_REFUSED;
+        let close = ConnectionClose { error_code, frame_type: None, reason: Bytes::new() };
+        assert!(describe(&ConnectionError::ConnectionClosed(close)).contains("is stopping"));
+    }
 }

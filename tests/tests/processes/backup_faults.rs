@@ -180,6 +180,7 @@ fn a_sole_node_is_restored_up_to_the_damage_in_its_log() {
     run(serve).assert_error(74, &[path_text(&segment), "is damaged", "`restore`"]);
     let advice = run(["doctor", "--cluster", path_text(&file), "--timeout", "1s"]).stdout;
     assert!(advice.contains("is damaged") && !advice.contains("start the node"), "{advice}");
+    assert!(advice.contains("If the node was removed"), "{advice}");
     assert_eq!(restore_hits(data.parent().unwrap(), &[]).1, Some(3));
 
     damage(&segment, offset(b"later"));

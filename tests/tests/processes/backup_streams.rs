@@ -28,7 +28,8 @@ fn a_backup_goes_through_a_pipe() {
         CommandOutput::from(&child.wait_with_output().unwrap())
     };
     for length in [0, 100, 600, written.stdout.len() - 1500] {
-        restore(&written.stdout[..length]).assert_error(74, &["stdin", "is damaged"]);
+        let verdict = if length == 0 { "is empty" } else { "is damaged" };
+        restore(&written.stdout[..length]).assert_error(74, &["stdin", verdict]);
         assert!(!folder.path().join("new").exists());
     }
     restore(&written.stdout).assert_ok();

@@ -160,8 +160,16 @@ impl ClusterHealth {
         if self.status.leader.is_none() {
             // A node that is cut off has reported the same.
             let is_new = self.findings.iter().all(|finding| finding.text != reach.to_string());
+            let ballots = self.reports.values().flatten().filter_map(|report| report.status.leader);
             if reach.reached < reach.needed && is_new {
                 add(Symptom::NoLeader, &reach.to_string())
+            } else if let Some(ballot) = ballots.max() {
+                let text = format!(
+                    "node {} is the last known leader, but does not answer: wait for an election, \
+                     or check the connection to it",
+                    ballot.node.0
+                );
+                add(Symptom::NoLeader, &text)
             } else {
                 add(Symptom::NoLeader, "the cluster has no leader")
             }

@@ -249,6 +249,13 @@ fn a_finding_of_a_later_release_keeps_its_severity() {
 }
 
 #[test]
+fn a_leader_that_does_not_answer_is_named() {
+    let findings = three().crash(1).health().findings;
+    let finding = findings.iter().find(|finding| finding.symptom == Symptom::NoLeader).unwrap();
+    assert!(finding.text.contains("node 1 is the last known leader"), "{}", finding.text);
+}
+
+#[test]
 fn a_lost_quorum_is_reported_once() {
     let alone = three().crash(1).crash(2).with(3, |answer| {
         answer.report.status.leader = None;

@@ -162,7 +162,7 @@ fn check_start(name: &Path, start: &[u8]) -> Result<(), Fault> {
         return Err(Fault::usage(format!("{name} is compressed: unpack it with `{command}`")));
     }
     let what = if start.is_empty() {
-        return Err(damaged(name, "it is empty"));
+        "is empty: check the command that has written it"
     } else if is_tar(start) {
         return Ok(());
     } else if is_part_of_backup(name) {
@@ -205,5 +205,11 @@ mod tests {
             let error = read_archive(Path::new("b"), bytes, Path::new(".")).err().unwrap();
             assert!(error.to_string().contains(words), "{error}");
         }
+    }
+
+    #[test]
+    fn an_empty_file_is_not_called_a_backup() {
+        let error = check_start(Path::new("dump.sql"), b"").unwrap_err();
+        assert!(error.to_string().starts_with("dump.sql is empty"), "{error}");
     }
 }

@@ -68,6 +68,10 @@ impl Problem {
         self.text = self.text.replace(LOST_DATA_ADVICE, advice);
     }
 
+    pub(super) fn add_sentence(&mut self, sentence: &str) {
+        self.text = format!("{}. {sentence}", self.text);
+    }
+
     pub(super) fn is_about_data_of(&self, node: NodeId) -> bool {
         (self.check, self.node) == (Check::Data, Some(node.0))
     }

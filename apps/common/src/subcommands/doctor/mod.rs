@@ -150,6 +150,11 @@ impl DoctorCommand {
             problems.extend(self.files.damaged_snapshot(&self.common.cluster_path(), node));
         }
         let lost: BTreeSet<_> = problems.iter().filter_map(Problem::lost_node).collect();
+        if answers.membership.is_none() {
+            for problem in problems.iter_mut().filter(|problem| problem.lost_node().is_some()) {
+                problem.add_sentence("If the node was removed, only update the cluster file");
+            }
+        }
         let stored = || self.files.membership(&self.common.cluster_path(), cluster, &lost);
         if !lost.is_empty()
             && let Some(membership) = &answers.membership.clone().or_else(stored)

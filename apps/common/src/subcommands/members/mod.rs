@@ -276,13 +276,18 @@ fn check_caught_up(common: &Common, node: NodeId) -> anyhow::Result<()> {
     let text = match report {
         _ if role != Some(MemberRole::Learner) => return Ok(()),
         Ok(report) if report.next.plus(membership.alpha) >= next => return Ok(()),
-        Ok(report) => {
-            let behind = next.0 - report.next.0;
-            format!("node {} has not caught up: it lags by {behind} slots", node.0)
-        }
+        Ok(report) => format!("node {} has not caught up: {}", node.0, lag_text(report.next, next)),
         Err(error) => format!("cannot tell whether node {} has caught up: {error}", node.0),
     };
     Err(Fault::new(Exit::TryAgain, format!("{text}: try again later, or use --force")).into())
+}
+
+/// A restored cluster begins at a high slot, so the distance from the first slot says nothing.
+fn lag_text(node_next: Slot, cluster_next: Slot) -> String {
+    if node_next <= Slot::FIRST {
+        return "it has no state yet".to_owned();
+    }
+    format!("it lags by {} slots", cluster_next.0 - node_next.0)
 }
 
 impl Move {
@@ -530,4 +535,15 @@ async fn shortfall(client: &Client, members: &Membership) -> Option<String> {
     let (shortfall, missing) = shortfall_of_running(&client.health().await, members)?;
     let missing = node_list(&missing);
     Some(format!("the nodes that work now have {shortfall}: start or repair {missing}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_learner_with_a_state_has_a_lag() {
+        assert_eq!(lag_text(Slot::FIRST, Slot(1 << 50)), "it has no state yet");
+        assert_eq!(lag_text(Slot(100), Slot(900)), "it lags by 800 slots");
+    }
 }
