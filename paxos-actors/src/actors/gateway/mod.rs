@@ -133,7 +133,7 @@ impl GatewayActor {
             quorum_log: QuorumLog::default(),
             reached: BTreeSet::new(),
             leader_changes: VecDeque::new(),
-            adds_data: |_| false,
+            adds_data: StoreRules::default().adds_data,
         }
     }
 
