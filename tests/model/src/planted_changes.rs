@@ -5,7 +5,7 @@ use serde_json::{Value as Json, json};
 
 use super::bug::Bug;
 use super::node::Node;
-use paxos_probes::role_state::edit;
+use paxos_probes::role_state::{JsonState, edit};
 
 /// Phase 1 asks only the acceptors that govern the first open slot. Once they have promised, the
 /// leader assumes that the acceptors of the newest membership have promised too.
@@ -111,7 +111,7 @@ impl Bug for ReadsUseTheirOwnRound {
     fn effects(&self, _kind: RoleKind, before: &Node, mut effects: Vec<Effect>) -> Vec<Effect> {
         for effect in &mut effects {
             if let Effect::ReadReady { ticket, next, .. } = effect {
-                let state = serde_json::to_value(&before.proposer).expect("a role is plain data");
+                let state = before.proposer.as_ref().map(JsonState::to_json).unwrap_or_default();
                 let open = state["leadership"]["rounds"]["open"].as_object().into_iter().flatten();
                 let carries = |round: &&Json| {
                     round["reads"].as_array().is_some_and(|reads| reads.contains(&json!(ticket)))

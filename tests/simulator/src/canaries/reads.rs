@@ -7,6 +7,7 @@ use paxos_core::{
     Message, NodeId, Origin, Proposer, ProposerMessage, ProposerOptions, ReadLevel, Reconfigure,
     Role, Slot,
 };
+use paxos_probes::role_state::JsonState;
 use serde_json::json;
 
 use super::Detection::{Scenario, Seeds};
@@ -174,7 +175,7 @@ fn reads_wait_for_their_own_round() -> Box<dyn PlantedBug> {
             }
         }
         if out[before..].iter().any(is_confirm) {
-            let state = serde_json::to_value(&*proposer).expect("a role is plain data");
+            let state = proposer.to_json();
             for round in state["leadership"]["rounds"]["open"].as_object().into_iter().flatten() {
                 let next = Slot(round.1["next"].as_u64().unwrap_or_default());
                 for ticket in round.1["reads"].as_array().into_iter().flatten() {

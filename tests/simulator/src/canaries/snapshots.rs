@@ -7,6 +7,7 @@ use paxos_core::{
     Configurations, Effect, Envelope, Input, LearnerMessage, LocalMessage, Message, NodeId,
     ProposerMessage, Role, RoleKind, Slot, Time,
 };
+use paxos_probes::role_state::JsonState;
 use serde_json::json;
 
 use super::Detection::Seeds;
@@ -208,7 +209,7 @@ fn witness_trims_at_the_first_snapshot() -> Box<dyn PlantedBug> {
 fn witness_trims_by_a_past_membership() -> Box<dyn PlantedBug> {
     learners(|context, learner, input, out| {
         learner.handle(context.now, input, out);
-        let state = serde_json::to_value(&*learner).expect("a role is plain data");
+        let state = learner.to_json();
         let saved: BTreeMap<NodeId, Slot> =
             serde_json::from_value(state["snapshot_ends"].clone()).unwrap_or_default();
         let membership = learner.configurations().at(learner.next());
@@ -256,13 +257,8 @@ fn fills_under_wrong_slots() -> Box<dyn PlantedBug> {
         let from = out.len();
         learner.handle(context.now, input, out);
         let chosen_values = || {
-            let state = serde_json::to_value(&*learner).ok();
-            let chosen = state.and_then(|mut state| {
-                serde_json::from_value::<std::collections::BTreeMap<Slot, _>>(
-                    state["chosen"].take(),
-                )
-                .ok()
-            });
+            let chosen = learner.to_json()["chosen"].take();
+            let chosen = serde_json::from_value::<BTreeMap<Slot, _>>(chosen);
             chosen.unwrap_or_default().into_values().take(4).collect::<Vec<_>>()
         };
         for effect in &mut out[from..] {

@@ -9,6 +9,7 @@ use counter::CounterService;
 use lock::machine::LockView;
 use lock::{LockServiceV2, LockSession};
 use paxos_core::{Context, Event, RestoreError, StateMachine, Time};
+use paxos_probes::role_state::JsonState;
 use serde::{Deserialize, Serialize};
 
 use super::chat_requests::{ChatRequest, REJECTED, encode_ids, room_name};
@@ -44,6 +45,16 @@ pub struct Services {
     locks: LockServiceV2,
     #[serde(skip)]
     deviation: Cell<Option<Deviation>>,
+}
+
+impl JsonState for Services {
+    fn to_json(&self) -> serde_json::Value {
+        serde_json::to_value(self).expect("the services are plain data")
+    }
+
+    fn from_json(state: &serde_json::Value) -> Self {
+        Self::deserialize(state).expect("a bug changes values, not types")
+    }
 }
 
 /// What a planted bug changes in the services of a replica.
