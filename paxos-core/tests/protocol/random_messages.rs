@@ -17,12 +17,14 @@ use crate::values::batch;
 
 const ME: NodeId = NodeId(1);
 
+/// Without boxes, a generated message is so large that copying it takes most of the test's time.
 fn number() -> impl Strategy<Value = u64> {
     prop_oneof![4 => 0..6u64, 1 => Just(300), 1 => Just(1 << 62), 1 => u64::MAX - 2..=u64::MAX]
+        .boxed()
 }
 
 fn node() -> impl Strategy<Value = NodeId> {
-    prop_oneof![6 => 1..=3u64, 1 => Just(0), 1 => Just(u64::MAX)].prop_map(NodeId)
+    prop_oneof![6 => 1..=3u64, 1 => Just(0), 1 => Just(u64::MAX)].prop_map(NodeId).boxed()
 }
 
 fn ballot() -> impl Strategy<Value = Ballot> {
@@ -151,12 +153,12 @@ fn local() -> impl Strategy<Value = LocalMessage> {
 
 fn message() -> impl Strategy<Value = Message> {
     prop_oneof![
-        to_acceptor().prop_map(Message::Acceptor),
-        to_proposer().prop_map(Message::Proposer),
-        to_learner().prop_map(Message::Learner),
-        to_election().prop_map(Message::Election),
-        to_snapshot_sync().prop_map(Message::Snapshot),
-        local().prop_map(Message::Local),
+        to_acceptor().prop_map(Message::Acceptor).boxed(),
+        to_proposer().prop_map(Message::Proposer).boxed(),
+        to_learner().prop_map(Message::Learner).boxed(),
+        to_election().prop_map(Message::Election).boxed(),
+        to_snapshot_sync().prop_map(Message::Snapshot).boxed(),
+        local().prop_map(Message::Local).boxed(),
     ]
 }
 

@@ -33,6 +33,8 @@ mod switch;
 mod syncs;
 mod trace;
 
+use std::pin::Pin;
+
 use actix_rt::System;
 use tokio::runtime::Builder;
 
@@ -47,9 +49,16 @@ pub use trace::{Printed, Trace};
 
 /// Runs a future on this thread in virtual time: the clock advances only when no task can run.
 pub fn in_virtual_time<T>(future: impl Future<Output = T>) -> T {
+    let mut output = None;
+    run_with_paused_clock(Box::pin(async { output = Some(future.await) }));
+    output.expect("the future has ended")
+}
+
+/// It is not generic, so that the runtime is compiled once and not for each test.
+fn run_with_paused_clock(future: Pin<Box<dyn Future<Output = ()> + '_>>) {
     let runtime = || {
         let built = Builder::new_current_thread().enable_time().start_paused(true).build();
         built.expect("a runtime without I/O needs no system resources")
     };
-    System::with_tokio_rt(runtime).block_on(future)
+    System::with_tokio_rt(runtime).block_on(future);
 }
