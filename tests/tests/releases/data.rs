@@ -36,6 +36,7 @@ fn counters_and_request_ids_are_kept() {
 }
 
 #[test]
+#[ignore = "slow: .ci/run 'slow tests'"]
 fn counters_and_request_ids_from_before_0_2_are_kept() {
     BEFORE_0_2.into_iter().for_each(assert_counters_are_kept);
 }
@@ -61,6 +62,7 @@ fn rejoined_members(cluster: &SampleCluster) -> Vec<u64> {
 }
 
 #[test]
+#[ignore = "slow: .ci/run 'slow tests'"]
 fn locks_queues_and_tokens_are_kept() {
     for release in releases() {
         assert_opens(release, "lock", "list");
@@ -68,6 +70,7 @@ fn locks_queues_and_tokens_are_kept() {
 }
 
 #[test]
+#[ignore = "slow: .ci/run 'slow tests'"]
 fn chat_rooms_are_kept() {
     for release in releases() {
         let cluster = assert_opens(release, "chat", "rooms");
@@ -78,6 +81,7 @@ fn chat_rooms_are_kept() {
 }
 
 #[test]
+#[ignore = "slow: .ci/run 'slow tests'"]
 fn databases_and_their_backups_are_kept() {
     for release in releases_since_0_2() {
         let listing = r#"query {"Range":{"from":"","to":null,"limit":1000}}"#;
