@@ -53,9 +53,13 @@ fn await_snapshots(cluster: &Cluster, node: u64, count: u64) {
 
 #[test]
 fn clus5_d8_d9_a_node_that_missed_trimmed_slots_recovers_from_a_snapshot() {
-    for layout in RoleLayout::ALL {
-        recover_from_a_snapshot(with_frequent_snapshots(layout));
-    }
+    recover_from_a_snapshot(with_frequent_snapshots(RoleLayout::Combined));
+}
+
+#[test]
+#[ignore = "slow: .ci/run 'long sweeps'"]
+fn a_replica_beside_witnesses_recovers_from_a_snapshot() {
+    recover_from_a_snapshot(with_frequent_snapshots(RoleLayout::Separate));
 }
 
 fn recover_from_a_snapshot(mut cluster: Cluster) {

@@ -96,6 +96,7 @@ fn a_plant_that_does_nothing_changes_no_run() {
 }
 
 #[test]
+#[ignore = "slow: .ci/run 'long sweeps'"]
 fn each_checker_detects_a_canary() {
     let quick = [
         ("one-vote-too-few", "agreement"),

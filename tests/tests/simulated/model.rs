@@ -121,6 +121,7 @@ fn no_leases_overlap_if_a_leader_lags_behind_a_membership_change() {
 }
 
 #[test]
+#[ignore = "slow: .ci/run 'long sweeps'"]
 fn every_planted_lease_bug_is_found() {
     for bug in [
         LeaseBug::NoRestartDelay,
