@@ -44,6 +44,9 @@ def fill(cluster: Deployment) -> list[str]:
     # The log is trimmed below the older of two snapshots.
     for name in ("first", "second"):
         write_one(cluster, name)
+        if follower:
+            # It may still look for another source, and a trim would leave it a gap.
+            follower.await_command(name)
         cluster.run(f"snapshot now {ADMIN}")
 
     for node, role in ((6, "voter"), (7, "read-replica")):

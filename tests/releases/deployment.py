@@ -75,6 +75,8 @@ class Deployment:
         if isinstance(error, Failed):
             for node in self.nodes:
                 print(f"node {node}:", *self.log(f"node-{node}").splitlines()[-5:], sep="\n  ")
+            if (self.folder / "follow.log").exists():
+                print("backup:", *self.log("follow").splitlines()[-5:], sep="\n  ")
 
     def attempt(self, line: str, program: Path | None = None) -> subprocess.CompletedProcess[str]:
         """Runs a command. Each ADDRESS in the line becomes a free address."""
