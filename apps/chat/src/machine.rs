@@ -243,6 +243,7 @@ fn private_topic_prefix(room: &str) -> String {
 impl StateMachine for ChatService {
     const NAME: &'static str = "chat";
     const VERSION: u32 = 3;
+    const STREAMS_SNAPSHOTS: bool = true;
     type Command = ChatCommand;
     type Reply = Result<MessageIds, ChatError>;
     type Query = Query;

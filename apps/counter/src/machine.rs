@@ -147,6 +147,7 @@ pub fn check_name(name: &str) -> Result<(), CounterNameError> {
 impl StateMachine for CounterService {
     const NAME: &'static str = "counter";
     const VERSION: u32 = 2;
+    const STREAMS_SNAPSHOTS: bool = true;
     type Command = CounterCommand;
     type Reply = Result<u64, CounterError>;
     type Query = Query;

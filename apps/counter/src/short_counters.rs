@@ -15,6 +15,7 @@ impl StateMachine for ShortCounters {
     const NAME: &'static str = CounterService::NAME;
     const VERSION: u32 = CounterService::VERSION;
     const HAS_SHORT_CALLS: bool = true;
+    const STREAMS_SNAPSHOTS: bool = true;
     type Command = CounterCommand;
     type Reply = Result<u64, CounterError>;
     type Query = Query;

@@ -25,6 +25,7 @@ pub struct Padded<S>(S);
 impl<S: StateMachine> StateMachine for Padded<S> {
     const NAME: &'static str = S::NAME;
     const VERSION: u32 = S::VERSION;
+    const STREAMS_SNAPSHOTS: bool = S::STREAMS_SNAPSHOTS;
     type Command = (S::Command, Bytes);
     type Reply = S::Reply;
     type Query = S::Query;

@@ -216,6 +216,7 @@ pub struct LockService {
 impl StateMachine for LockServiceV2 {
     const NAME: &'static str = "lock";
     const VERSION: u32 = 3;
+    const STREAMS_SNAPSHOTS: bool = true;
     type Command = LockCommand;
     type Reply = Result<Done, LockServiceError>;
     type Query = Query;

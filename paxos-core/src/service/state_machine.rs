@@ -127,6 +127,13 @@ pub trait StateMachine: Default + Serialize + DeserializeOwned + Send + 'static 
     /// switches to it with a higher [`VERSION`](Self::VERSION). Default: [`Encoding::Compact`].
     const ENCODING: Encoding = Encoding::Compact;
 
+    /// Whether nodes try to stream the default snapshot, which saves memory. For that they call
+    /// `snapshot` and `restore` with the default state, and decode from a stream, where
+    /// `<&str>::deserialize` fails. After an error or a panic they use whole snapshots.
+    ///
+    /// Default: true, except with `panic = "abort"`, where a panic would end every node.
+    const STREAMS_SNAPSHOTS: bool = cfg!(panic = "unwind");
+
     /// Has no effect. Every call runs on the thread of the state machine.
     const HAS_SHORT_CALLS: bool = false;
 
@@ -318,10 +325,13 @@ pub trait StateMachine: Default + Serialize + DeserializeOwned + Send + 'static 
         decoded.map_err(|error| RestoreError(error.to_string()))
     }
 
-    /// Whether `snapshot` and `restore` do what their defaults do. A wrapper that only forwards
-    /// them can forward this too.
+    /// Whether `snapshot` and `restore` are known to do what their defaults do. A wrapper that only
+    /// forwards them can forward this too.
     #[doc(hidden)]
     fn has_default_snapshots() -> bool {
+        if !Self::STREAMS_SNAPSHOTS {
+            return false;
+        }
         default_methods::probe_once::<Self>(|| {
             let sample = Self::default();
             let snapshot = move || sample.snapshot(Self::VERSION);

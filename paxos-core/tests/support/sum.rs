@@ -15,6 +15,7 @@ const ALARM: Duration = Duration::from_secs(2);
 
 impl StateMachine for Sum {
     const NAME: &'static str = "sum";
+    const STREAMS_SNAPSHOTS: bool = true;
     type Command = u64;
     type Reply = u64;
     type Query = ();

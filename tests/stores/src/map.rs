@@ -12,6 +12,7 @@ pub struct MapStore(pub BTreeMap<String, String>);
 impl StateMachine for MapStore {
     const NAME: &'static str = "store";
     const ENCODING: Encoding = Encoding::SelfDescribing;
+    const STREAMS_SNAPSHOTS: bool = true;
     type Command = (String, String);
     type Reply = Option<String>;
     type Query = String;

@@ -19,6 +19,7 @@ pub struct MemoryCounters {
 
 impl StateMachine for MemoryCounters {
     const NAME: &'static str = Counters::NAME;
+    const STREAMS_SNAPSHOTS: bool = true;
     type Command = Command;
     type Reply = Result<u64, CounterError>;
     type Query = Query;

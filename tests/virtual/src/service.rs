@@ -45,6 +45,7 @@ impl PaddedAdd {
 impl StateMachine for PaddedSum {
     const NAME: &'static str = Sum::NAME;
     const VERSION: u32 = Sum::VERSION;
+    const STREAMS_SNAPSHOTS: bool = true;
     type Command = PaddedAdd;
     type Reply = u64;
     type Query = ();

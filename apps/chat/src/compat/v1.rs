@@ -36,6 +36,7 @@ pub enum Command {
 
 impl StateMachine for Chat {
     const NAME: &'static str = ChatService::NAME;
+    const STREAMS_SNAPSHOTS: bool = true;
     type Command = Command;
     type Reply = Result<MessageIds, ChatError>;
     type Query = Query;

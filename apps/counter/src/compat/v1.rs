@@ -33,6 +33,7 @@ pub enum Command {
 
 impl StateMachine for Counters {
     const NAME: &'static str = CounterService::NAME;
+    const STREAMS_SNAPSHOTS: bool = true;
     type Command = Command;
     type Reply = Result<u64, CounterError>;
     type Query = Query;

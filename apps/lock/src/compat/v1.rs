@@ -100,6 +100,7 @@ impl LockClient {
 
 impl StateMachine for LockService {
     const NAME: &'static str = LockServiceV2::NAME;
+    const STREAMS_SNAPSHOTS: bool = true;
     type Command = Command;
     type Reply = Result<Done, LockServiceError>;
     type Query = Query;

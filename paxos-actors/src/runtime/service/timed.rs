@@ -33,6 +33,7 @@ impl<S: StateMachine> StateMachine for Timed<S> {
     const VERSION: u32 = S::VERSION;
     const ENCODING: Encoding = S::ENCODING;
     const DIGESTS_ALL_WRITES: bool = S::DIGESTS_ALL_WRITES;
+    const STREAMS_SNAPSHOTS: bool = S::STREAMS_SNAPSHOTS;
     type Command = S::Command;
     type Reply = S::Reply;
     type Query = S::Query;

@@ -88,6 +88,24 @@ impl StateMachine for NeverEmpty {
     }
 }
 
+/// It has the setting of a program with `panic = "abort"`.
+#[derive(Default, Serialize, Deserialize)]
+struct Unstreamed(Vec<u8>);
+
+impl StateMachine for Unstreamed {
+    const STREAMS_SNAPSHOTS: bool = false;
+    type Command = u8;
+    type Reply = ();
+    type Query = ();
+    type Answer = ();
+
+    fn apply(&mut self, _: &mut Context<'_>, element: u8) {
+        self.0.push(element);
+    }
+
+    fn query(&self, (): ()) {}
+}
+
 macro_rules! types {
     ($($item:item)*) => {$(#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)] $item)*};
 }
@@ -202,11 +220,15 @@ fn a_streamed_snapshot_has_the_same_bytes() {
 }
 
 #[test]
-fn a_service_with_own_methods_is_not_streamed_and_has_the_same_digest() {
-    let replica = replica_with::<Wrapper>(7);
-    assert!(SnapshotEncoder::new(&replica).is_none());
-    assert!(read::<Wrapper>(&replica.snapshot()).is_none());
-    assert_eq!(replica.state_digest(), replica_with::<List<u8, false>>(7).state_digest());
+fn a_service_that_is_not_streamed_has_the_same_digest() {
+    fn check<S: StateMachine<Command = u8>>() {
+        let replica = replica_with::<S>(7);
+        assert!(SnapshotEncoder::new(&replica).is_none());
+        assert!(read::<S>(&replica.snapshot()).is_none());
+        assert_eq!(replica.state_digest(), replica_with::<List<u8, false>>(7).state_digest());
+    }
+    check::<Wrapper>();
+    check::<Unstreamed>();
 }
 
 #[test]

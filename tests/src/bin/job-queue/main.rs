@@ -16,7 +16,7 @@ use paxos_app::exit::Exit;
 use paxos_app::options::Common;
 use paxos_app::output::Output;
 use paxos_app::{app, logging};
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::{Value, json};
 
 use crate::jobs::Jobs;
@@ -67,6 +67,20 @@ struct CorrectedQueue {
     jobs: Jobs<Value>,
     #[serde(default)]
     refused: u64,
+    #[serde(default)]
+    note: Option<Note>,
+}
+
+/// Its decoder panics unless it can borrow the text.
+#[derive(Serialize, Deserialize)]
+#[serde(untagged)]
+enum Note {
+    Text(#[serde(deserialize_with = "borrow_or_panic")] String),
+}
+
+#[expect(clippy::unnecessary_wraps, reason = "serde needs this signature")]
+fn borrow_or_panic<'de, D: Deserializer<'de>>(from: D) -> Result<String, D::Error> {
+    Ok(<&str>::deserialize(from).expect("a note is a string").to_owned())
 }
 
 impl StateMachine for Queue {
@@ -107,6 +121,11 @@ impl StateMachine for CorrectedQueue {
         if matches!(command, Command::Share { workers: 0 }) {
             self.refused += 1;
             return self.refused;
+        }
+        if let Command::Store(job) = &command
+            && let Some(text) = job["note"].as_str()
+        {
+            self.note = Some(Note::Text(text.to_owned()));
         }
         self.jobs.apply(context, command).number()
     }
