@@ -36,6 +36,7 @@ struct PartitionEntries(BTreeMap<String, String>);
 
 impl StateMachine for PartitionEntries {
     const NAME: &'static str = "partitions";
+    const STREAMS_SNAPSHOTS: bool = true;
     type Command = (String, String);
     type Reply = ();
     type Query = String;

@@ -130,6 +130,7 @@ pub trait StateMachine: Default + Serialize + DeserializeOwned + Send + 'static 
     /// Whether nodes try to stream the default snapshot, which saves memory. For that they call
     /// `snapshot` and `restore` with the default state, and decode from a stream, where
     /// `<&str>::deserialize` fails. After an error or a panic they use whole snapshots.
+    /// The check for a stuck timer also needs this setting.
     ///
     /// Default: true, except with `panic = "abort"`, where a panic would end every node.
     const STREAMS_SNAPSHOTS: bool = cfg!(panic = "unwind");
@@ -298,7 +299,8 @@ pub trait StateMachine: Default + Serialize + DeserializeOwned + Send + 'static 
     /// implements this, equal states must give equal bytes, also in programs of different versions.
     ///
     /// A node streams the state to and from its files, unless the service implements this or
-    /// [`restore`](Self::restore). Then it also needs memory for the encoding.
+    /// [`restore`](Self::restore), or [`STREAMS_SNAPSHOTS`](Self::STREAMS_SNAPSHOTS) is false. Then
+    /// it also needs memory for the encoding.
     fn snapshot(&self, version: u32) -> Vec<u8> {
         let _ = version;
         default_methods::note_snapshot::<Self>();

@@ -207,7 +207,7 @@ pub(crate) trait AnyReplica: Send {
     /// `None` if the state cannot be streamed.
     fn snapshot_encoder(&self) -> Option<SnapshotEncoder<'_>>;
     /// Replaces the state by a copy that this thread allocates, while a new thread encodes it.
-    /// Keeps a state that cannot be streamed.
+    /// The state must have a `snapshot_encoder`. It is kept if it cannot be decoded from a stream.
     fn reallocate(&mut self, encoder: thread::Builder);
     fn database(&mut self) -> Option<&mut Database>;
 }
