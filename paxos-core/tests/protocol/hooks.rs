@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use paxos_core::internal::change_service;
 use paxos_core::service::batch::{Commands, Entry};
 use paxos_core::{
     Applied, Ballot, Batch, Configurations, Context, ExtendedEntry, FrameworkVersion, LocalMessage,
@@ -12,6 +13,8 @@ use paxos_core::{
 };
 use proptest::prelude::*;
 use serde::{Deserialize, Serialize};
+
+use crate::sum::Sum;
 
 /// A lock. The holder loses it at its deadline or when its session ends. The lock publishes an
 /// event for every call.
@@ -334,4 +337,16 @@ proptest! {
             prop_assert!(machine.keeps_deadline || machine.holder.is_none() || waits);
         }
     }
+}
+
+#[test]
+fn another_service_keeps_what_the_framework_has_added_to_a_replica() {
+    let mut old = new();
+    let by = Ballot { round: 1, node: NodeId(1), incarnation: 1 };
+    let bytes = ExtendedEntry::Upgrade(FrameworkVersion::V2).encode();
+    apply(&mut old, &Value::Commands(Batch { stamp: Time(5), by, bytes }));
+    apply(&mut old, &batch(1, 6, vec![Operation::Open]));
+    let log_bytes = old.log_bytes();
+    assert!(log_bytes > Some(0));
+    assert_eq!(change_service::<Lock, Sum>(old).1.log_bytes(), log_bytes);
 }

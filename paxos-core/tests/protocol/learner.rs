@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
+use paxos_core::internal::{LoggedSlots, untrimmed_slots};
 use paxos_core::{
-    AcceptorMessage, Ballot, Configurations, Effect, ElectionMessage, Heartbeat, Input, Learner,
-    LearnerMessage, LearnerOptions, LocalMessage, Member, MemberRole, Message, NodeId, Record,
-    Recovered, Restored, Role, Slot, Status, Time, Value,
+    AcceptorMessage, Ballot, Configurations, Effect, ElectionMessage, ExtendedInput, Heartbeat,
+    Input, Learner, LearnerMessage, LearnerOptions, LocalMessage, Member, MemberRole, Message,
+    NodeId, Record, Recovered, Restored, Role, Slot, Status, Time, Value,
 };
 
 use crate::support::{receive, voters};
@@ -469,4 +470,19 @@ fn d1_d2_d3_snapshots_and_values_reach_the_state_machine_in_order() {
         assert_eq!(state_changes(&receive(&mut learner, 0, 1, restored(older))), [] as [&str; 0]);
         assert_eq!(learner.next(), Slot(12));
     }
+}
+
+#[test]
+fn only_old_values_that_the_log_has_are_evicted() {
+    let mut learner = default_learner().with_log_on_disk(true);
+    fill(&mut learner, 2, 1, &["a", "b", "c", "d"], 5);
+    // This memory is enough for one small value.
+    let mut logged = LoggedSlots::new(400);
+    for slot in [1, 3, 4] {
+        logged.insert(Slot(slot));
+    }
+    learner.handle_extended(Time(0), &ExtendedInput::Logged(logged), &mut Vec::new());
+    let is_kept = |slot: &Slot| learner.chosen(*slot).any(|(kept, _)| kept == *slot);
+    assert_eq!((1..5).map(Slot).filter(is_kept).collect::<Vec<_>>(), [Slot(2), Slot(4)]);
+    assert_eq!(untrimmed_slots(&learner), 4);
 }

@@ -28,6 +28,7 @@ mod single_decree;
 mod stamps;
 mod status;
 mod steady_leader;
+mod streams;
 #[path = "../support/sum.rs"]
 mod sum;
 mod support;
