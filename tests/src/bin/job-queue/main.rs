@@ -67,7 +67,7 @@ struct CorrectedQueue {
     jobs: Jobs<Value>,
     #[serde(default)]
     refused: u64,
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     note: Option<Note>,
 }
 
