@@ -112,6 +112,12 @@ fn empty(round: u64, stamp: u64) -> Value {
     Value::Commands(Batch { stamp: Time(stamp), by, bytes: Default::default() })
 }
 
+fn upgrade() -> Value {
+    let by = Ballot { round: 1, node: NodeId(1), incarnation: 1 };
+    let bytes = ExtendedEntry::Upgrade(FrameworkVersion::V2).encode();
+    Value::Commands(Batch { stamp: Time(5), by, bytes })
+}
+
 fn run(session: u64, sequence: u64, command: &LockCommand) -> Operation {
     let command = postcard::to_stdvec(command).unwrap().into();
     Operation::Run { session: SessionId(session), sequence, command }
@@ -134,9 +140,7 @@ fn token(applied: &Applied) -> Option<u64> {
 
 #[test]
 fn an_entry_of_the_framework_keeps_the_events_of_its_hooks() {
-    let by = Ballot { round: 1, node: NodeId(1), incarnation: 1 };
-    let bytes = ExtendedEntry::Upgrade(FrameworkVersion::V2).encode();
-    let applied = apply(&mut new(), &Value::Commands(Batch { stamp: Time(5), by, bytes }));
+    let applied = apply(&mut new(), &upgrade());
     assert_eq!(topics(&applied), ["leader change"]);
 }
 
@@ -340,11 +344,9 @@ proptest! {
 }
 
 #[test]
-fn another_service_keeps_what_the_framework_has_added_to_a_replica() {
+fn changing_the_service_keeps_the_size_of_the_log() {
     let mut old = new();
-    let by = Ballot { round: 1, node: NodeId(1), incarnation: 1 };
-    let bytes = ExtendedEntry::Upgrade(FrameworkVersion::V2).encode();
-    apply(&mut old, &Value::Commands(Batch { stamp: Time(5), by, bytes }));
+    apply(&mut old, &upgrade());
     apply(&mut old, &batch(1, 6, vec![Operation::Open]));
     let log_bytes = old.log_bytes();
     assert!(log_bytes > Some(0));

@@ -71,7 +71,7 @@ struct CorrectedQueue {
     note: Option<Note>,
 }
 
-/// Its decoder panics unless it can borrow the text.
+/// Its decoder panics unless it can borrow the text. `untagged` hides it from the check of types.
 #[derive(Serialize, Deserialize)]
 #[serde(untagged)]
 enum Note {
