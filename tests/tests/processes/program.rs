@@ -1,9 +1,11 @@
 //! What `paxos_app::Program` adds to every service: `dev`, `command` and `query`.
 
 use std::fs;
+use std::net::SocketAddr;
 use std::path::Path;
 use std::process::Command;
 
+use paxos_app::ports::free_addresses;
 use paxos_tests::processes::cluster::path_text;
 use paxos_tests::processes::output::{CommandOutput, run, run_command};
 use paxos_tests::processes::process::{app_command, counter_command};
@@ -15,8 +17,18 @@ use tempfile::TempDir;
 const INCR: &str = r#"{"Incr":{"name":"hits","by":2}}"#;
 const GET: &str = r#"{"Get":{"name":"hits"}}"#;
 
-fn dev(dir: &Path) -> (Process, Value) {
-    let line = ["dev", "--dir", path_text(dir), "--port", "0", "-o", "json"];
+/// The first of three ports in a row that this process has claimed. The claim of `dev --port 0`
+/// ends at a restart, and another test could then get the same ports.
+fn claimed_port() -> String {
+    let port = |address: &String| address.parse::<SocketAddr>().unwrap().port();
+    until("three ports in a row are free", || {
+        let ports: Vec<_> = free_addresses(3).unwrap().iter().map(port).collect();
+        (ports[2] == ports[0] + 2).then(|| ports[0].to_string())
+    })
+}
+
+fn dev(dir: &Path, port: &str) -> (Process, Value) {
+    let line = ["dev", "--dir", path_text(dir), "--port", port, "-o", "json"];
     let mut process = Process::start(counter_command(line));
     let cluster = process.wait_for_line("nodes").parse().unwrap();
     (process, cluster)
@@ -29,7 +41,7 @@ fn dev_runs_three_nodes_for_commands_and_queries_and_keeps_their_data() {
     let file = dir.join("cluster.toml");
     let call =
         |line: &[&str]| run([line, &["--cluster", path_text(&file), "--timeout", "60"]].concat());
-    let (process, cluster) = dev(&dir);
+    let (process, cluster) = dev(&dir, &claimed_port());
     assert!(cluster["nodes"][2]["url"].as_str().unwrap().starts_with("http://127.0.0.1:"));
     assert_eq!(call(&["command", INCR]).assert_ok(), r#"{"Ok":2}"#);
     for text in [INCR, r#"{"Incr": {"by": 2, "name": "hits"}}"#] {
@@ -43,7 +55,7 @@ fn dev_runs_three_nodes_for_commands_and_queries_and_keeps_their_data() {
     process.signal(Signal::INT);
     process.wait().assert_ok();
 
-    let (mut process, again) = dev(&dir);
+    let (mut process, again) = dev(&dir, "0");
     assert_eq!(again, cluster);
     let mut query = Process::start(counter_command(["query", "-", "--cluster", path_text(&file)]));
     query.write(&format!("\u{feff}{GET}\r\n"));
@@ -70,11 +82,12 @@ fn dev_refuses_a_folder_that_it_has_not_created() {
 struct FailingDev {
     home: TempDir,
     store: &'static str,
+    port: String,
 }
 
 impl FailingDev {
     fn new(store: &'static str) -> Self {
-        FailingDev { home: tempfile::tempdir().unwrap(), store }
+        FailingDev { home: tempfile::tempdir().unwrap(), store, port: claimed_port() }
     }
 
     fn command(&self, line: &[&str]) -> Command {
@@ -85,7 +98,7 @@ impl FailingDev {
     }
 
     fn start(&self, variables: &[(&str, &str)]) -> Process {
-        let mut command = self.command(&["dev", "--port", "0"]);
+        let mut command = self.command(&["dev", "--port", &self.port]);
         command.envs(variables.iter().copied());
         let mut process = Process::start(command);
         process.wait_for_line("Ctrl-C");
@@ -160,7 +173,7 @@ fn never_drop_keeps_a_failing_command_for_the_corrected_program() {
 #[test]
 fn the_nodes_of_dev_stop_when_it_is_killed() {
     let home = tempfile::tempdir().unwrap();
-    let (mut process, _) = dev(home.path());
+    let (mut process, _) = dev(home.path(), "0");
     process.signal(Signal::KILL);
     // The nodes share its stdout.
     assert_eq!(process.next_line(), None);
