@@ -90,18 +90,38 @@ def until(description, condition, timeout=60, interval=0.01):
         time.sleep(interval)
 
 
+def claimed_ports():
+    """Yields free ports, each once. As in `paxos_app::ports`, a socket on the first port of a block
+    keeps other tests from that block until this process ends."""
+    def bind(port, kind):
+        one = socket.socket(socket.AF_INET, kind)
+        try:
+            one.bind(("127.0.0.1", port))
+            return one
+        except OSError:
+            one.close()
+            return None
+
+    blocks = range(10_000, 32_000, 50)
+    claims = []
+    for first in random.SystemRandom().sample(blocks, len(blocks)):
+        if claim := bind(first, socket.SOCK_DGRAM):
+            claims.append(claim)
+            for port in range(first + 1, first + blocks.step):
+                if bind(port, socket.SOCK_DGRAM) and bind(port, socket.SOCK_STREAM):
+                    yield port
+    raise Failed("there are not enough free ports on loopback")
+
+
+PORTS = claimed_ports()
+PORTS_LOCK = threading.Lock()
+
+
 def free_addresses(count):
     """Free addresses on loopback. Their ports are below those that the system gives to clients, so
     that no client takes the port of a node that restarts."""
-    sockets = []
-    while len(sockets) < count:
-        one = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
-        try:
-            one.bind(("127.0.0.1", random.randrange(10_000, 32_000)))
-            sockets.append(one)
-        except OSError:
-            one.close()
-    return [f"127.0.0.1:{one.getsockname()[1]}" for one in sockets]
+    with PORTS_LOCK:
+        return [f"127.0.0.1:{next(PORTS)}" for _ in range(count)]
 
 
 def main(test):
