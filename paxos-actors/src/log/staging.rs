@@ -135,6 +135,8 @@ impl Drop for Staging {
         if self.clear().is_ok() {
             fs::remove_file(self.path.with_extension("lock")).ok();
         }
+        // A child process shares the lock until it runs its program, so closing is not enough.
+        self.lock.unlock().ok();
         // This fails at the first folder that has a file.
         self.created.iter().try_for_each(fs::remove_dir).ok();
     }
@@ -188,6 +190,17 @@ mod tests {
             assert!(FILES.iter().chain(&["shared/foreign"]).all(|name| folder.join(name).exists()));
             assert_eq!(fs::read_dir(folder).unwrap().count(), 3);
         }
+    }
+
+    #[test]
+    fn a_copy_of_the_lock_file_does_not_keep_a_dropped_claim() {
+        let folder = tempfile::tempdir().unwrap();
+        let staging = filled(folder.path());
+        let _copy = staging.lock.try_clone().unwrap();
+        let next = File::open(staging.path.with_extension("lock")).unwrap();
+        assert!(next.try_lock().is_err());
+        drop(staging);
+        next.try_lock().unwrap();
     }
 
     #[test]
