@@ -15,6 +15,7 @@ use actix_web::dev::{
     AppConfig, Extensions, Service, ServiceFactory, ServiceRequest, ServiceResponse,
 };
 use paxos_net::https::HttpsCertificate;
+use paxos_net::internal::retry_while_in_use;
 use tokio::net::{TcpSocket, TcpStream};
 
 use super::connections::{HttpConnection, HttpConnections};
@@ -37,10 +38,12 @@ tokio::task_local! {
 }
 
 pub(super) fn bind(address: SocketAddr) -> io::Result<TcpListener> {
-    let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
-    socket.set_reuseaddr(true)?;
-    socket.bind(address)?;
-    socket.listen(BACKLOG)?.into_std()
+    retry_while_in_use(|| {
+        let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+        socket.set_reuseaddr(true)?;
+        socket.bind(address)?;
+        socket.listen(BACKLOG)?.into_std()
+    })
 }
 
 /// A server for an app. Each request has its [`HttpConnection`] in its connection data.
@@ -126,4 +129,25 @@ fn counted<F: ServiceFactory<TcpStream, Config = ()>>(
 
 fn remember_connection(data: &mut Extensions) {
     data.insert(CONNECTION.get());
+}
+
+#[cfg(test)]
+mod tests {
+    use std::thread;
+
+    use super::*;
+
+    #[actix_rt::test]
+    async fn a_port_is_bound_once_its_old_socket_closes() {
+        // No other test uses these ports, and the system assigns none of them.
+        let mut ports = 9_000 + (std::process::id() % 900) as u16..10_000;
+        let mut old = ports.find_map(|port| TcpListener::bind(("127.0.0.1", port)).ok()).unwrap();
+        let address = old.local_addr().unwrap();
+        // Repeated, because the thread can close the socket before the first attempt.
+        for _ in 0..20 {
+            thread::spawn(move || drop(old));
+            old = bind(address).unwrap();
+            assert_eq!(old.local_addr().unwrap(), address);
+        }
+    }
 }

@@ -57,7 +57,8 @@ impl<S: StateMachine> Node<S> {
     /// If the certificate in its folder is replaced later, the node uses the new one.
     ///
     /// Call it on an actix `System`, for example inside `actix_rt::System::new().block_on(..)`.
-    /// [`NodeBuilder::spawn`] needs none.
+    /// [`NodeBuilder::spawn`] needs none. The start blocks the thread while it reads the log, and
+    /// for up to about 500 ms while a port is in use.
     ///
     /// # Errors
     /// See [`StartError`].

@@ -23,6 +23,7 @@ use crate::endpoint::state::peer_registry::PeerRegistry;
 use crate::endpoint::state::service::Service;
 use crate::pki::credentials::Credentials;
 use crate::pki::identity::Identity;
+use crate::transport::busy_port::retry_while_in_use;
 use crate::transport::congestion::CongestionControl;
 use crate::transport::connection_ids::seed_endpoint;
 use crate::transport::limits::Limits;
@@ -132,7 +133,8 @@ pub enum BindError {
 }
 
 impl Endpoint {
-    /// Listens on a port of the operating system. Must be called within a tokio runtime.
+    /// Listens on a port of the operating system. Must be called within a tokio runtime. While the
+    /// port is in use, this blocks the thread for up to about 500 ms.
     ///
     /// # Errors
     /// See [`BindError`].
@@ -140,7 +142,7 @@ impl Endpoint {
         Self::bind_on(config, &Network::default())
     }
 
-    /// Listens on a port of the given network.
+    /// Like [`Endpoint::bind`], on a port of the given network.
     ///
     /// # Errors
     /// See [`BindError`].
@@ -159,8 +161,8 @@ impl Endpoint {
     ) -> Result<Self, BindError> {
         let address = config.bind;
         let congestion = options.congestion_control;
-        let socket = network.sockets.open_with_buffers(address, options.socket_buffer_bytes);
-        let socket = socket.map_err(|error| match error.kind() {
+        let open = || network.sockets.open_with_buffers(address, options.socket_buffer_bytes);
+        let socket = retry_while_in_use(open).map_err(|error| match error.kind() {
             io::ErrorKind::AddrInUse => BindError::InUse { address },
             io::ErrorKind::AddrNotAvailable => BindError::OtherHost { address },
             _ => BindError::Io { address, error },

@@ -2,6 +2,7 @@
 //! the QUIC handshake with a `host:port`.
 
 pub(crate) mod addresses;
+pub(crate) mod busy_port;
 pub(crate) mod congestion;
 pub(crate) mod connection_ids;
 pub mod dial;

@@ -1,6 +1,9 @@
 //! Links between nodes.
 
+use std::io;
+use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -9,6 +12,7 @@ use paxos_core::{AcceptorMessage, Ballot, Manifest, Message, NodeId, Slot, Snaps
 use paxos_net::codec::Codec;
 use paxos_net::endpoint::Endpoint;
 use paxos_net::link::Link;
+use paxos_net::network::{Network, Sockets, Udp};
 use paxos_net::protocol::{ClientResponse, PeerRefusal, Refused, Relay, Response};
 
 use crate::support::{Stub, World, address, bind_again, one_node, until};
@@ -299,6 +303,30 @@ async fn a_port_in_use_is_named() {
     config.bind = first.local_addr().unwrap();
     let error = Endpoint::bind(config).err().unwrap().to_string();
     assert!(error.contains("in use") && error.contains(&address(&first)), "{error}");
+}
+
+/// A source of sockets that reports a port in use three times.
+#[derive(Debug, Default)]
+struct BusyAtFirst {
+    attempts: AtomicU32,
+}
+
+impl Sockets for BusyAtFirst {
+    fn open(&self, address: SocketAddr) -> io::Result<Arc<dyn quinn::AsyncUdpSocket>> {
+        if self.attempts.fetch_add(1, Ordering::Relaxed) < 3 {
+            return Err(io::ErrorKind::AddrInUse.into());
+        }
+        Udp.open(address)
+    }
+}
+
+#[tokio::test]
+async fn an_endpoint_waits_for_a_port_that_is_briefly_in_use() {
+    let world = World::new();
+    let sockets = Arc::new(BusyAtFirst::default());
+    let network = Network { sockets: sockets.clone(), ..Network::default() };
+    Endpoint::bind_on(world.config(&Stub::new(1)), &network).unwrap();
+    assert_eq!(sockets.attempts.load(Ordering::Relaxed), 4);
 }
 
 #[tokio::test]

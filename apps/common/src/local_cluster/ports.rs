@@ -76,6 +76,7 @@ fn address(port: u16) -> SocketAddr {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use paxos_net::internal::retry_while_in_use;
     use std::collections::BTreeSet;
 
     #[test]
@@ -83,7 +84,7 @@ mod tests {
         let addresses = free_addresses(5).unwrap();
         assert_eq!(addresses.iter().collect::<BTreeSet<_>>().len(), 5);
         for address in addresses {
-            UdpSocket::bind(address).unwrap();
+            retry_while_in_use(|| UdpSocket::bind(&address)).unwrap();
         }
     }
 
