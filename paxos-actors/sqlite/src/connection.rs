@@ -4,6 +4,7 @@ mod compiler;
 mod drops;
 mod programs;
 mod schema_changes;
+mod sequences;
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -205,8 +206,8 @@ impl GuardedConnection {
         let guard = self.guard.clone();
         ffi::set_authorizer(&self.raw, Box::new(move |action| guard.lock().allows(action)));
         let guard = self.guard.clone();
-        self.raw.update_hook(Some(move |_, _: &str, table: &str, row| {
-            guard.lock().on_row_change(table, row);
+        self.raw.update_hook(Some(move |action, _: &str, table: &str, row| {
+            guard.lock().on_row_change(action, table, row);
         }))
     }
 
@@ -359,6 +360,10 @@ impl GuardedConnection {
             self.guard.lock().outcome.dropped_tables.insert(table.clone());
             self.raw.set_db_config(DbConfig::SQLITE_DBCONFIG_ENABLE_FKEY, false)?;
         }
+        if writes {
+            let has_last_sequence_id = self.has_last_sequence_id()?;
+            self.guard.lock().has_last_sequence_id = has_last_sequence_id;
+        }
         let before = self.raw.total_changes();
         // SQLite gives some forms of `ALTER TABLE` a column for its own check.
         if kind.altered_table.is_some() && !self.guard.lock().has_old_rules {
@@ -390,6 +395,9 @@ impl GuardedConnection {
                 self.adopt_schema(kind, script.sql)?;
             }
             self.in_phase(CallPhase::Store, false, || self.digest_rows(changes))?;
+            if ran.is_ok() {
+                self.replace_random_sequence_ids()?;
+            }
         }
         ran.and_then(|()| self.check())
     }

@@ -2,21 +2,28 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use paxos_actors::ServiceRefusal;
 use paxos_actors::internal::report_progress;
+use rusqlite::hooks::Action;
 
 use crate::authorizer::{self, StatementKind};
 use crate::budget::{STEPS_PER_TICK, StepBudget, StepPurpose, VALUE_MAX};
 use crate::costs::Charge;
 use crate::ffi::{LongWork, SqlAction, SqlClock};
 use crate::query_budget::QueryBudget;
+use crate::schema::SEQUENCES;
 
 /// The digest of one statement has at most this many rows. Only a migration can change more.
 pub(crate) const CHANGED_ROWS_MAX: usize = 1 << 20;
+
+/// SQLite draws a random row id from 1 to 2^62. The store takes smaller ids than these for ordinary
+/// ones: only one draw in 2^42 is that small.
+pub(crate) const RANDOM_ROW_IDS: RangeInclusive<i64> = 1 << 20..=1 << 62;
 
 /// A result in progress may have this many times the length of a value. JSON as a text has up to
 /// six times the bytes of JSONB.
@@ -50,6 +57,8 @@ pub(crate) struct CallGuard {
     pub(crate) kind: StatementKind,
     /// The row ids that the present statement has written, by table.
     pub(crate) changed: BTreeMap<String, BTreeSet<i64>>,
+    /// Whether `sqlite_sequence` had the last row id at the start of the present statement.
+    pub(crate) has_last_sequence_id: bool,
     pub(crate) outcome: CallOutcome,
 }
 
@@ -260,12 +269,23 @@ impl CallGuard {
         self.spend_pairs(charge.work.saturating_add(query_work))
     }
 
-    pub(crate) fn on_row_change(&mut self, table: &str, row: i64) {
+    pub(crate) fn on_row_change(&mut self, action: Action, table: &str, row: i64) {
         if self.phase != CallPhase::Running {
             return;
         }
         if row == i64::MAX {
             self.refuse(format!("the row id {row} is not allowed: later ids would be random"));
+        }
+        // The statement could read such an id before the store replaces it.
+        if self.has_last_sequence_id
+            && action == Action::SQLITE_INSERT
+            && table == SEQUENCES
+            && RANDOM_ROW_IDS.contains(&row)
+        {
+            self.refuse(format!(
+                "{SEQUENCES} has the last row id, so the id of a new row would be random: give \
+                 the row a small id"
+            ));
         }
         match self.changed.get_mut(table) {
             Some(rows) if rows.len() < CHANGED_ROWS_MAX => drop(rows.insert(row)),

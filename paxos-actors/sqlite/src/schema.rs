@@ -9,6 +9,9 @@ use crate::authorizer::{RESERVED, may_list_columns};
 use crate::tokens::tokens;
 use crate::values::hash_value;
 
+/// The table in which SQLite keeps the counters of `AUTOINCREMENT`.
+pub(crate) const SEQUENCES: &str = "sqlite_sequence";
+
 /// The kinds of columns, as `table_xinfo` reports them. The last two are generated.
 pub(crate) const PLAIN: u8 = 0;
 const VIRTUAL: u8 = 2;
@@ -110,8 +113,8 @@ impl Schema {
 
     /// The tables in the order of an export. `sqlite_sequence` comes last: inserts change it.
     pub(crate) fn exported_tables(&self) -> impl Iterator<Item = (&String, &Arc<StoredTable>)> {
-        let others = self.tables.iter().filter(|(name, _)| *name != "sqlite_sequence");
-        others.chain(self.tables.get_key_value("sqlite_sequence"))
+        let others = self.tables.iter().filter(|(name, _)| *name != SEQUENCES);
+        others.chain(self.tables.get_key_value(SEQUENCES))
     }
 
     /// Whether SQLite itself has created the table of this name.

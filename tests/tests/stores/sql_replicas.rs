@@ -85,6 +85,35 @@ fn no_command_sees_the_random_names_of_a_view() {
 }
 
 #[test]
+fn the_table_of_sequences_gets_no_random_row_ids() {
+    const NEAR_END: &str =
+        "INSERT INTO sqlite_sequence (rowid, name, seq) VALUES (9223372036854775806, 'gone', 1)";
+    let in_statements = format!(
+        "{NEAR_END}; INSERT INTO a VALUES (5); INSERT INTO b VALUES (6); INSERT INTO c VALUES (7)"
+    );
+    let in_triggers = format!(
+        "CREATE TRIGGER to_b AFTER INSERT ON a BEGIN {NEAR_END}; INSERT INTO b VALUES (6); END;
+         CREATE TRIGGER to_c AFTER INSERT ON b BEGIN INSERT INTO c VALUES (7); END;
+         INSERT INTO a VALUES (5)"
+    );
+    for inserts in [in_statements, in_triggers] {
+        let mut store = BareSql::new();
+        for table in ["a", "b", "c"] {
+            store.ok(&format!("CREATE TABLE {table} (id INTEGER PRIMARY KEY AUTOINCREMENT)"));
+        }
+        let mut other = store.imported();
+        let text = format!("{inserts}; SELECT rowid FROM sqlite_sequence");
+        assert_eq!(store.ok(&text), "1, 2, 9223372036854775806, 9223372036854775807");
+        other.ok(&text);
+        assert!(other.export() == store.export(), "{inserts}");
+        assert_eq!(store.ok("DELETE FROM c; INSERT INTO c VALUES (NULL) RETURNING id"), "8");
+
+        store.refuses("INSERT INTO sqlite_sequence VALUES ('d', 1) RETURNING rowid", "be random");
+        store.ok("INSERT INTO sqlite_sequence (rowid, name, seq) VALUES (3, 'd', 1)");
+    }
+}
+
+#[test]
 fn slots_before_the_switch_have_the_results_of_release_0_3() {
     let mut store = BareSql::before_switch();
     store.identity = "admin/ada";
