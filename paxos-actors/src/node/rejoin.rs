@@ -38,6 +38,10 @@ const PATIENCE: Duration = Duration::from_secs(2);
 /// If the leader takes longer to answer, the node reports that it waits.
 const SLOW_ANSWER: Duration = Duration::from_secs(5);
 
+/// What is left to do if too few nodes have their data.
+const RESTORE_ADVICE: &str =
+    "`restore` makes a new cluster of a backup, or of a data directory with a state";
+
 /// Calls `start`. If the data is lost and the node may rejoin, it does so and starts again.
 pub(super) async fn start<T, F: Future<Output = Result<T, StartError>>>(
     launch: Launch,
@@ -98,12 +102,13 @@ impl Rejoin {
     /// whether the directory now has the log of a new life. If not, it has paused for the next try.
     ///
     /// # Errors
-    /// If the directory or the certificate needs an operator.
+    /// If the directory or the certificate needs an operator, or if there is no other node to ask.
     pub fn attempt<'a>(
         &'a mut self,
         loss: &'a StartError,
     ) -> BoxFuture<'a, Result<bool, StartError>> {
         Box::pin(async move {
+            self.check_other_nodes(loss)?;
             let client = self.client()?;
             let outcome = self.replace_data(loss, &client).await;
             client.close().await;
@@ -133,6 +138,19 @@ impl Rejoin {
     fn with(config: NodeConfig, data: PathBuf, service: AnyService, on_wait: WaitReport) -> Self {
         let reported = String::new();
         Rejoin { config, data, service, credentials: None, on_wait, reported, delay: DELAY_MIN }
+    }
+
+    /// The node knows its cluster only from the cluster file, which it does not read again. If that
+    /// lists no other node, no wait can help.
+    fn check_other_nodes(&self, loss: &StartError) -> Result<(), StartError> {
+        if self.config.cluster.nodes.keys().any(|node| *node != self.config.node) {
+            return Ok(());
+        }
+        Err(StartError::Rejoin(format!(
+            "it is the only node in its cluster file, so no other node has its data: {}. \
+             {RESTORE_ADVICE}. If the cluster has grown, use the current cluster file instead",
+            first_sentence(loss)
+        )))
     }
 
     /// The certificate decides which node rejoins.
@@ -254,12 +272,14 @@ impl From<StartError> for Setback {
 impl From<ClientError> for Setback {
     fn from(error: ClientError) -> Self {
         Setback::Wait(match error {
-            ClientError::Unavailable(_) => {
-                format!("it needs a quorum of the other nodes, with their data: {error}")
-            }
+            ClientError::Unavailable(_) => format!(
+                "it needs a quorum of the other nodes, with their data. If too few are left, \
+                 {RESTORE_ADVICE}: {error}"
+            ),
             ClientError::Unreachable { .. } => format!(
                 "it needs a quorum of the other nodes, with their data. If all others in its \
-                 cluster file were replaced, restart it with the current file: {error}"
+                 cluster file were replaced, restart it with the current file. If too few are \
+                 left, {RESTORE_ADVICE}: {error}"
             ),
             ClientError::Refused(Refused::Unsupported) => {
                 "the leader runs a release before 0.3.0: use `members replace`".to_owned()

@@ -206,6 +206,7 @@ fn empty_nodes_wait_for_a_quorum_of_the_others() {
     let has_reason = |node| text_of(cluster.http_address(node), "/readyz").contains("to rejoin: ");
     assert_eq!([2, 3].map(has_reason), [false, true]);
     assert!(!three.stderr().contains("members replace"), "{}", three.stderr());
+    assert!(three.stderr().contains("`restore`"), "{}", three.stderr());
     two.signal(Signal::TERM);
     two.wait().assert_ok();
     copy(kept, data(&cluster, 2));
@@ -213,6 +214,20 @@ fn empty_nodes_wait_for_a_quorum_of_the_others() {
     three.wait_for_line("node 3 ready");
     until("it is ready", || (status_of(cluster.http_address(3), "/readyz") == 200).then_some(()));
     assert_eq!(cluster.get_via("hits", 3), 5);
+}
+
+#[test]
+fn the_only_node_of_a_cluster_does_not_wait_and_names_restore() {
+    let folder = tempfile::tempdir().unwrap();
+    let address = free_addresses(1).unwrap().remove(0);
+    run_app("counter", ["init", "--nodes", &address, "--dir", path_text(folder.path())])
+        .assert_ok();
+    let data = folder.path().join("node-1/data");
+    fs::remove_dir_all(&data).unwrap();
+    let mut serve = counter_command(["serve", "--node", "1", "--rejoin"]);
+    serve.env("PAXOS_CLUSTER", folder.path().join("cluster.toml"));
+    Process::start(serve).wait().assert_error(78, &["only node", "`restore`"]);
+    assert!(!data.exists());
 }
 
 #[test]
