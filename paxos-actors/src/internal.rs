@@ -1,5 +1,6 @@
 //! Items that only the crates of this workspace need. They can change in any release.
 
+pub use crate::actors::apply::held::HeldEffects;
 pub use crate::database::error::{StoreDiskError, is_of_disk};
 pub use crate::database::handle::take_failed_hook;
 pub use crate::database::hook_failures::FailedHook;

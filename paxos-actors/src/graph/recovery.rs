@@ -12,14 +12,15 @@ use paxos_core::{
 
 use super::GraphConfig;
 use super::unapplied::UnappliedValues;
+use crate::actors::apply::held::HeldEffects;
 use crate::actors::apply::watches::{WatchOptions, Watches};
 use crate::actors::state::database::commits::Committer;
 use crate::actors::state::database::retention::Retention;
 use crate::config::start_error::StartError;
 use crate::database::progress::report_progress;
 use crate::log::writer::{evicted_log, open_log};
-use crate::log::{Disk, DiskSpace, Log, Snapshots, StateFile};
-use crate::runtime::service::{ApplyError, BoxedReplica};
+use crate::log::{Disk, DiskSpace, Log, OpenError, Snapshots, StateFile};
+use crate::runtime::service::BoxedReplica;
 use crate::runtime::slot_runner::SlotRunner;
 
 /// The name of this module in the log and in `RUST_LOG`.
@@ -143,7 +144,7 @@ pub(super) struct State {
     pub(super) database: Option<(Committer, Retention)>,
     pub(super) runner: SlotRunner,
     /// The chosen values that wait for a verdict, or for space for the database.
-    pub(super) held: Vec<Effect>,
+    pub(super) held: HeldEffects,
     /// What the roles must learn first: how far the log is chosen, and which states are durable.
     pub(super) first_messages: Vec<LocalMessage>,
 }
@@ -182,15 +183,10 @@ impl State {
         let on_disk = if is_evicted(recovered) { evicted_log(log) } else { None };
         let mut unapplied = UnappliedValues { first: next, on_disk };
         runner.on_state(&*replica)?;
-        unapplied.learn(&mut learner, |slot, value| {
-            if forks.replays(slot) {
-                runner
-                    .stored()
-                    .update(|gate| gate.on_chosen(slot, value))
-                    .map_err(ApplyError::Disk)?;
-            }
-            Ok(())
-        })?;
+        let mut held = HeldEffects::new(evicted_log(log));
+        unapplied
+            .learn(&mut learner, forks, runner.stored(), &mut held)
+            .map_err(OpenError::from)?;
         service.check_runs(service.name, learner.configurations().newest().1.service_version)?;
         let log_bytes = replica.log_bytes().unwrap_or(0);
         let database = folder.clone().map(|folder| {
@@ -208,17 +204,14 @@ impl State {
         let mut is_full = committer
             .as_ref()
             .is_some_and(|committer| committer.folder.space(0) == DiskSpace::Full);
-        let mut held = Vec::new();
         let evicted = evicted_log(log);
-        unapplied.replay(&learner, |slot, value| {
-            if !forks.replays(slot) {
-                return Ok(());
-            }
+        loop {
+            held.read_page().map_err(OpenError::from)?;
+            let Some(&Effect::Apply { slot, ref value }) = held.first() else { break };
             let lacks_room = is_full
                 && committer.as_ref().is_some_and(|committer| committer.is_at_limit(&*replica));
-            if lacks_room || !held.is_empty() || !runner.admit(&mut *replica, value)? {
-                held.push(Effect::Apply { slot, value: value.clone() });
-                return Ok(());
+            if lacks_room || !runner.admit(&mut *replica, value)? {
+                break;
             }
             let Applied { outcomes, events, .. } =
                 runner.run(&mut *replica, slot, value, || false)?;
@@ -240,8 +233,8 @@ impl State {
             {
                 is_full = !committer.commit_if_wanted(&mut *replica)?;
             }
-            Ok(())
-        })?;
+            held.pop();
+        }
         if let Some(conflict) = replica.type_conflict() {
             return Err(StartError::Types(conflict));
         }

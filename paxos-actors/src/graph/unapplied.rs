@@ -1,10 +1,11 @@
 //! The chosen values that follow the snapshot of a starting node.
 
-use paxos_core::{Learner, Slot, Value};
+use paxos_core::{Effect, ForkCheck, Learner, Slot};
 
-use crate::config::start_error::StartError;
-use crate::log::OpenError;
+use crate::actors::apply::held::HeldEffects;
+use crate::log::DiskError;
 use crate::log::evicted::EvictedLog;
+use crate::log::stored_gate::StoredGate;
 
 /// A start passes them twice: the gate must know all verdicts before the first slot runs.
 pub(super) struct UnappliedValues {
@@ -14,36 +15,29 @@ pub(super) struct UnappliedValues {
 }
 
 impl UnappliedValues {
-    /// The first pass. Afterwards, the learner knows all these slots.
+    /// The first pass. Afterwards, the learner knows all these slots. The gate has seen those that
+    /// precede a fork, and `held` has them for the second pass.
     pub(super) fn learn(
         &mut self,
         learner: &mut Learner,
-        mut visit: impl FnMut(Slot, &Value) -> Result<(), StartError>,
-    ) -> Result<(), StartError> {
-        let Some(log) = &mut self.on_disk else { return self.replay(learner, visit) };
-        loop {
-            let values = log.advance(learner).map_err(OpenError::from)?;
-            if values.is_empty() {
-                return Ok(());
-            }
-            values.iter().try_for_each(|(slot, value)| visit(*slot, value))?;
-        }
-    }
-
-    /// The second pass.
-    pub(super) fn replay(
-        &mut self,
-        learner: &Learner,
-        mut visit: impl FnMut(Slot, &Value) -> Result<(), StartError>,
-    ) -> Result<(), StartError> {
+        forks: &ForkCheck,
+        stored: &mut StoredGate,
+        held: &mut HeldEffects,
+    ) -> Result<(), DiskError> {
         let Some(log) = &mut self.on_disk else {
-            return learner.chosen(self.first).try_for_each(|(slot, value)| visit(slot, value));
+            for (slot, value) in learner.chosen(self.first).filter(|(slot, _)| forks.replays(*slot))
+            {
+                stored.update(|gate| gate.on_chosen(slot, value))?;
+                held.push(Effect::Apply { slot, value: value.clone() });
+            }
+            return Ok(());
         };
-        let mut next = self.first;
-        while next < learner.next() {
-            for (slot, value) in log.chosen(next..learner.next(), &[]).map_err(OpenError::from)? {
-                visit(slot, &value)?;
-                next = slot.next();
+        while let page = log.advance(learner)?
+            && !page.is_empty()
+        {
+            for (slot, value) in page.into_iter().filter(|(slot, _)| forks.replays(*slot)) {
+                stored.update(|gate| gate.on_chosen(slot, &value))?;
+                held.push_logged(slot, value);
             }
         }
         Ok(())

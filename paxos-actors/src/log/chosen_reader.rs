@@ -235,7 +235,7 @@ impl SegmentCursor {
 }
 
 /// Whether an error says nothing about the file.
-pub(super) fn is_temporary(error: &DiskError) -> bool {
+pub(crate) fn is_temporary(error: &DiskError) -> bool {
     matches!(Errno::from_io_error(&error.source), Some(Errno::MFILE | Errno::NFILE | Errno::NOMEM))
 }
 

@@ -102,6 +102,22 @@ impl EvictedLog {
         Ok(values)
     }
 
+    /// The chosen values of the first of these slots, at least one, from the disk. `None`: the
+    /// first slot is trimmed.
+    ///
+    /// # Errors
+    /// Disk errors, damage, and an untrimmed slot that the log lacks.
+    pub fn untrimmed(
+        &mut self,
+        slots: Range<Slot>,
+    ) -> Result<Option<Vec<(Slot, Value)>>, DiskError> {
+        let first = slots.start;
+        match self.chosen(slots, &[]) {
+            Err(_) if self.has_trimmed(first) => Ok(None),
+            page => page.map(Some),
+        }
+    }
+
     /// Adds all records of its slots to a page. `None`: the first slot is trimmed.
     ///
     /// # Errors
@@ -109,10 +125,14 @@ impl EvictedLog {
     pub fn fill(&mut self, mut page: LoggedPage) -> Result<Option<LoggedPage>, DiskError> {
         let read = self.read_spans(&mut page);
         // This check comes last: a trim can remove spans and their files during the read.
-        if self.log.with_slots(|index| index.trimmed() <= page.slots().start) != Some(true) {
+        if self.has_trimmed(page.slots().start) {
             return Ok(None);
         }
         read.map(|()| Some(page))
+    }
+
+    fn has_trimmed(&self, slot: Slot) -> bool {
+        self.log.with_slots(|index| slot < index.trimmed()).unwrap_or(true)
     }
 
     /// One page of chosen values, up to the first slot that the log lacks.

@@ -48,6 +48,7 @@ pub(crate) mod writer;
 
 pub(crate) use checksum::FrameKey;
 pub use chosen_reader::ChosenReader;
+pub(crate) use chosen_reader::is_temporary;
 pub use directory::Directory;
 pub use disk::{Disk, DiskError, DiskOperation, Preparation};
 pub use error::{FormatError, LogError, OpenError};

@@ -14,11 +14,12 @@ pub(crate) const WRITE_QUEUE_MAX: usize = 32 << 20;
 /// Maximum number of bytes that may wait for the state machine. Beyond this limit, the node drops
 /// messages to its learner, and fetches the values when the state machine has caught up. Beyond
 /// half of it, queries and watchers are answered "busy". The leader's own commands are limited by
-/// its batches in flight.
+/// its batches in flight. Values that wait for a verdict or a seal do not count: the learner must
+/// receive that entry, which follows them.
 pub(crate) const APPLY_QUEUE_MAX: usize = 32 << 20;
 
-/// Maximum number of bytes of applied values that a node with a full disk keeps without a snapshot.
-/// Beyond this limit, it learns no more values until there is space.
+/// Maximum number of bytes of values that a node with a full disk keeps without a snapshot, whether
+/// they are applied or wait. Beyond this limit, it learns no more values until there is space.
 pub(crate) const UNSAVED_MAX: u64 = 256 << 20;
 
 /// What the log accepts at the moment.

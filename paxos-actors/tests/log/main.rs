@@ -10,6 +10,7 @@ mod evicted;
 mod fetches;
 mod format;
 mod golden;
+mod held;
 mod inspect;
 mod retained;
 mod roles;

@@ -34,7 +34,7 @@ impl ApplyActor {
                 self.publish_drops(DropStatus { wait, ..DropStatus::clone(&self.drops) });
             }
         }
-        let lacks_space = self.held.first().is_some() && self.runner.stored().lacks_space();
+        let lacks_space = !self.held.is_empty() && self.runner.stored().lacks_space();
         if lacks_space != self.drops.lacks_space {
             self.publish_drops(DropStatus { lacks_space, ..DropStatus::clone(&self.drops) });
         }

@@ -2,7 +2,7 @@
 //! that a slow service does not delay the roles.
 
 mod drops;
-mod held;
+pub(crate) mod held;
 mod hook_findings;
 mod queries;
 mod topic_index;
@@ -26,6 +26,7 @@ use crate::actors::apply::watches::{WatchReply, WatchRule, Watches, send_replies
 use crate::actors::snapshot_store::FetchedState;
 use crate::actors::state::StateStore;
 use crate::log::evicted::EvictedLog;
+use crate::log::is_temporary;
 use crate::runtime::backpressure::LogCapacity;
 use crate::runtime::environment::NodeStep;
 use crate::runtime::failure::Failure;
@@ -60,6 +61,10 @@ pub(crate) struct ApplyActor {
     fetched: BTreeMap<Slot, BoxedReplica>,
     runner: SlotRunner,
     held: HeldEffects,
+    /// The bytes of `held` that count towards the limit of the queue.
+    counted: usize,
+    /// Whether a timer will read the next page of `held`.
+    will_read: bool,
     /// What the upkeep knows about drops.
     drops: Arc<DropStatus>,
     /// Whether a timer will poll the gate.
@@ -82,24 +87,19 @@ pub(crate) struct ApplyActor {
 
 impl ApplyActor {
     /// Takes a replica that has applied the log. `snapshot_schedule` has the applied values
-    /// that no snapshot contains yet, and `unapplied` the slots that had to wait.
+    /// that no snapshot contains yet, and `held` the slots that had to wait.
     pub(crate) fn new(
         replica: BoxedReplica,
         snapshot_schedule: SnapshotSchedule,
         store: Box<dyn StateStore>,
         watches: Watches,
         runner: SlotRunner,
-        unapplied: Vec<Effect>,
+        held: HeldEffects,
         router: SharedRouter,
     ) -> Self {
         router.upkeep.send(UpkeepInput::Keys(Box::new(replica.key_usage())));
         router.forks.on_restored(replica.lineage(), replica.date());
-        let mut held = HeldEffects::default();
-        for effect in unapplied {
-            held.push(effect);
-        }
-        held.count_in(router.backpressure.apply_queue(), runner.gate().holds());
-        ApplyActor {
+        let mut actor = ApplyActor {
             key_warning_at: Time(0),
             advanced: (replica.time(), router.clock.now()),
             replica,
@@ -109,6 +109,8 @@ impl ApplyActor {
             fetched: BTreeMap::new(),
             runner,
             held,
+            counted: 0,
+            will_read: false,
             drops: Arc::default(),
             will_poll: false,
             waiting: BTreeMap::new(),
@@ -118,7 +120,9 @@ impl ApplyActor {
             has_ended: false,
             unreported: AppliedSlots::default(),
             router,
-        }
+        };
+        actor.limit_held();
+        actor
     }
 
     pub(crate) fn with_log(mut self, log: Option<EvictedLog>) -> Self {
@@ -225,6 +229,7 @@ impl ApplyActor {
             context.run_later(PROGRESS_DELAY, |actor, _| actor.send_delayed_reports());
         }
         self.poll_gate(context)?;
+        self.schedule_page(context);
         self.answer_ready(context)?;
         self.serve_watchers(Watches::ready)
     }
@@ -311,11 +316,19 @@ impl ApplyActor {
         Ok(())
     }
 
-    /// Removes the fetched states that the learner has passed. It will not restore them.
+    /// Removes the fetched states that the learner has passed. It will not restore them. If the
+    /// replica still waits before the newest one, it continues with that state.
     fn remove_fetched(&mut self) {
-        let learned = self.held.end().unwrap_or_else(|| self.replica.next());
+        let learned = self.held.slots().map_or_else(|| self.replica.next(), |slots| slots.end);
         let newer = self.fetched.split_off(&learned.next());
-        for end in std::mem::replace(&mut self.fetched, newer).into_keys() {
+        let mut passed = std::mem::replace(&mut self.fetched, newer);
+        if let Some(newest) = passed.last_entry()
+            && self.held.skip_to(*newest.key())
+        {
+            let (next, replica) = newest.remove_entry();
+            self.fetched.insert(next, replica);
+        }
+        for end in passed.into_keys() {
             self.store.discard(end);
         }
     }
@@ -367,7 +380,8 @@ impl ApplyActor {
             self.remove_fetched();
         }
         self.store.save_if_due(&mut *self.replica, &mut self.snapshot_schedule)?;
-        self.router.backpressure.set_unsaved(self.snapshot_schedule.unsaved());
+        let unsaved = self.snapshot_schedule.unsaved() + self.held.memory_bytes() as u64;
+        self.router.backpressure.set_unsaved(unsaved);
         Ok(())
     }
 
@@ -398,8 +412,7 @@ impl ApplyActor {
             self.held.push(effect);
             self.perform_held(&mut batches)?;
         }
-        let awaits_entry = self.runner.gate().holds() || self.drops.wait.is_some();
-        self.held.count_in(self.router.backpressure.apply_queue(), awaits_entry);
+        self.limit_held();
         if self.replica.key_limits() != key_limits {
             self.report_keys();
         }
@@ -428,9 +441,49 @@ impl ApplyActor {
         }
     }
 
+    /// A replica that awaits a verdict or a seal must let its learner continue, so it evicts its
+    /// values. In any other wait they fill the queue, or the log would fill the disk.
+    fn limit_held(&mut self) {
+        let awaits_entry = self.runner.gate().wait(self.router.clock.now()).is_some()
+            && self.store.has_room(&*self.replica);
+        if awaits_entry {
+            self.held.evict();
+        }
+        let counted = if awaits_entry { 0 } else { self.held.bytes() };
+        if counted != self.counted {
+            let queue = self.router.backpressure.apply_queue();
+            queue.add(counted);
+            queue.remove(std::mem::replace(&mut self.counted, counted));
+        }
+    }
+
+    /// A timer reads each page, so that the actor handles its mailbox between two pages.
+    fn schedule_page(&mut self, context: &mut Context<Self>) {
+        if self.held.needs_page() && !std::mem::replace(&mut self.will_read, true) {
+            context.run_later(Duration::ZERO, |actor, context| {
+                actor.will_read = false;
+                actor.on_message(0, context, Self::apply_page);
+            });
+        }
+    }
+
+    /// If the page is not available, the next input or cleanup schedules it again.
+    fn apply_page(&mut self, context: &mut Context<Self>) -> Result<(), ApplyError> {
+        // A stalled disk is no fault of the service.
+        self.router.upkeep.become_idle();
+        match self.held.read_page() {
+            Err(error) if !is_temporary(&error) => Err(error.into()),
+            _ if self.held.needs_page() => Ok(()),
+            _ => {
+                self.router.upkeep.begin_step();
+                self.resume(context)
+            }
+        }
+    }
+
     /// Tries the effects that have waited.
     fn resume(&mut self, context: &mut Context<Self>) -> Result<(), ApplyError> {
-        if self.held.first().is_none() {
+        if self.held.is_empty() {
             return Ok(());
         }
         self.on_input(ApplyInput::Effects(Vec::new()), context)
@@ -457,7 +510,7 @@ impl ApplyActor {
     fn maintain_store(&mut self, context: &mut Context<Self>) -> Result<(), ApplyError> {
         self.store.maintain(&mut *self.replica)?;
         self.runner.stored().maintain()?;
-        if self.held.first().is_none() {
+        if self.held.is_empty() {
             self.save_if_due()
         } else {
             self.monitored(|actor| actor.resume(context))

@@ -122,7 +122,7 @@ pub(crate) enum ApplyError {
     Types(String),
     Panicked(panics::SlotPanic),
     Database(DatabaseError),
-    /// The note or the ledger cannot be written.
+    /// The note or the ledger cannot be written, or evicted values cannot be read.
     Disk(DiskError),
     /// The node has ended during the slot, without waiting for it.
     Aborted,
