@@ -275,11 +275,14 @@ fn describe_drops(counts: DropCounts) -> String {
         seals,
         corrections,
         runs_with_witnesses,
+        pages_from_disk,
+        passed_states,
     } = counts;
     format!(
         "{failures} failures in commands, {late_failures} of them in completed slots, {drops} \
          drops, {retries} retries, {seals} seals, {corrections} corrected programs, \
-         {runs_with_witnesses} runs with witnesses and a drop; "
+         {runs_with_witnesses} runs with witnesses and a drop, {pages_from_disk} pages of waiting \
+         values from disk, {passed_states} restores behind the learner; "
     )
 }
 

@@ -39,6 +39,12 @@ fn nodes_rejoin_between_drops() {
 }
 
 #[test]
+fn replicas_read_waiting_values_from_disk() {
+    let evicts = |plan: Plan| plan.with_failing_commands().with_eviction();
+    run_until(evicts, |Counts { drops, .. }| drops.drops >= 5 && drops.pages_from_disk >= 10);
+}
+
+#[test]
 fn a_new_replica_seals_slots_if_no_decider_answers() {
     let unanswered = |plan: Plan| {
         let mut plan = plan.of_voters(3).with_failing_commands();

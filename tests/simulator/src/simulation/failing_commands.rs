@@ -59,6 +59,10 @@ pub struct DropCounts {
     pub corrections: u64,
     /// Runs with a drop in a membership with witnesses.
     pub runs_with_witnesses: u64,
+    /// Reads of waiting values that a replica has evicted.
+    pub pages_from_disk: u64,
+    /// Fetched states that a waiting replica has restored, although its learner had passed them.
+    pub passed_states: u64,
 }
 
 /// The failing commands of a run.

@@ -1,18 +1,17 @@
 //! Drives the production [`StoredGate`] of each replica in runs with failing commands, in the order
 //! of the apply actor.
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use paxos_actors::internal::StoredGate;
+use paxos_actors::internal::{HeldEffects, StoredGate};
 use paxos_actors::log::DiskError;
 use paxos_core::internal::{
     DropGate, DropMessage, DropOutput, DropStatus, GateDecision, GateOptions, SlotWait,
     apply_watched, drop_history, plan_drops,
 };
 use paxos_core::upkeep::UpkeepInput;
-use paxos_core::{FrameworkVersion, NodeId, Slot, StateMachine, Value};
+use paxos_core::{Effect, FrameworkVersion, NodeId, Slot, StateMachine, Value};
 
 use super::events::Event;
 use super::node::Running;
@@ -28,7 +27,7 @@ const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub(super) struct GatedTasks {
     pub(super) stored: StoredGate,
-    held: VecDeque<StateMachineTask>,
+    held: HeldEffects,
     program: u64,
     will_poll: bool,
     /// The wait that the upkeep knows.
@@ -80,7 +79,7 @@ impl World<'_> {
             .map_err(|error| format!("recovery: {node} cannot open its gate: {error}"))?;
         running.gated = Some(GatedTasks {
             stored,
-            held: VecDeque::new(),
+            held: HeldEffects::new(running.evicted_log()),
             program: self.defects.program,
             will_poll: false,
             reported: None,
@@ -95,38 +94,45 @@ impl World<'_> {
         self.run_held_tasks(node)
     }
 
-    /// Adds a task to those that wait at the gate. A fetched state replaces all earlier ones.
+    /// Adds a task to those that wait at the gate.
     pub(super) fn hold_task(&mut self, node: NodeId, task: StateMachineTask) -> Result<(), String> {
         if let StateMachineTask::Apply(slot, value) = &task {
             self.check_verdict(*slot, value)?;
             self.update_gate(node, |gate| gate.on_chosen(*slot, value))?;
         }
         if let Some(gated) = self.gated(node) {
-            if matches!(task, StateMachineTask::Restore(_)) {
-                gated.held.clear();
-            }
-            gated.held.push_back(task);
+            gated.held.push(match task {
+                StateMachineTask::Apply(slot, value) => Effect::Apply { slot, value },
+                StateMachineTask::Restore(next) => Effect::Restore { next },
+            });
         }
         Ok(())
     }
 
     /// Runs tasks until the gate makes the replica wait, or the process ends.
     pub(super) fn run_held_tasks(&mut self, node: NodeId) -> Result<(), String> {
-        while let Some(Running { gated: Some(gated), replica, .. }) = self.running.get_mut(&node)
-            && let Some(task) = gated.held.pop_front()
+        while let Some(effect) = self.first_held(node)?
+            && let Some(Running { gated: Some(gated), replica, .. }) = self.running.get_mut(&node)
         {
-            match &task {
-                StateMachineTask::Restore(next) => self.restore(node, *next)?,
-                StateMachineTask::Apply(slot, value) => {
+            match effect {
+                Effect::Apply { slot, value } => {
                     match self.bug.admit(node, &mut gated.stored, replica) {
                         Ok(GateDecision::Wait) => {
-                            gated.held.push_front(task);
+                            gated.held.evict();
                             break;
                         }
-                        Ok(decision) => self.run_slot(node, *slot, value, decision)?,
+                        Ok(decision) => {
+                            gated.held.pop();
+                            self.run_slot(node, slot, &value, decision)?;
+                        }
                         Err(error) => self.stop_on_error(node, &error)?,
                     }
                 }
+                Effect::Restore { next } => {
+                    gated.held.pop();
+                    self.restore(node, next)?;
+                }
+                other => unreachable!("{other:?} is no task of the state machine"),
             }
         }
         self.poll_gate(node)
@@ -186,6 +192,23 @@ impl World<'_> {
             Some(Err(error)) => self.stop_on_error(node, &error),
             _ => self.run_held_tasks(node),
         }
+    }
+
+    /// The next task. It may come from the log, or be a fetched state that the learner has passed.
+    fn first_held(&mut self, node: NodeId) -> Result<Option<Effect>, String> {
+        let Some(Running { gated: Some(GatedTasks { held, .. }), restored, .. }) =
+            self.running.get_mut(&node)
+        else {
+            return Ok(None);
+        };
+        if let Some(slots) = held.slots()
+            && let Some((next, _)) = restored.range(..=slots.end).next_back()
+        {
+            self.counts.drops.passed_states += u64::from(held.skip_to(*next));
+        }
+        self.counts.drops.pages_from_disk += u64::from(held.needs_page());
+        held.read_page().map_err(|error| format!("replication: {node}: {error}"))?;
+        Ok(held.first().cloned())
     }
 
     /// Nothing panics at a failing command. The slot runs on without further notes, and then the

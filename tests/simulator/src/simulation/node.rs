@@ -5,7 +5,7 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
-use paxos_actors::internal::open_log;
+use paxos_actors::internal::{EvictedLog, evicted_log, open_log};
 use paxos_actors::log::{
     self, ChosenReader, DataIdentity, DiskSpace, Log, LogError, LogOptions, MemoryDisk,
     RetainedLog, Snapshots,
@@ -374,6 +374,11 @@ impl Running {
             writing: Vec::new(),
             timers: Default::default(),
         })
+    }
+
+    /// A further reader of its log; `None` if the node evicts nothing.
+    pub(super) fn evicted_log(&self) -> Option<EvictedLog> {
+        evicted_log(&self.log)
     }
 
     /// The chosen slots that the snapshot of a starting node lacks.
