@@ -159,7 +159,8 @@ fn describe_wait(wait: &SlotWait) -> String {
     format!(
         "{failure}, and waits for {} to agree to a drop: start {} without --never-drop, and \
          restart it until it holds the slot too. Or deploy a corrected program, which is the only \
-         remedy if that node has lost power or its disk",
+         remedy for a bug if that node has lost power or its disk, or has failed and rebooted. If \
+         this node was only killed in the command, its next retry ends the wait",
         missing.join(" and "),
         if missing.len() == 1 { "that node" } else { "each of them" },
     )
