@@ -17,6 +17,12 @@ use crate::runtime::throughput::{CommitTimes, Throughput};
 /// After this long without a write, the average time of writes is forgotten.
 const WRITE_TIME_KEPT: Duration = Duration::from_secs(60);
 
+/// The usual timeouts of an election cover faster writes.
+const SLOW_WRITE: Duration = Duration::from_millis(50);
+
+/// The longest of this many slow writes stands for the next ones.
+const SLOW_WRITES_KEPT: usize = 8;
+
 /// Each figure has one writer. The methods below are grouped by it.
 #[derive(Default)]
 pub(crate) struct Gauges {
@@ -46,6 +52,8 @@ struct LogFigures {
     written_at: Option<Instant>,
     average_write: Duration,
     last_writes: [Duration; 2],
+    /// The last slow writes since a fast sync, the newest one first.
+    slow_writes: [Duration; SLOW_WRITES_KEPT],
     stall: Duration,
 }
 
@@ -102,6 +110,19 @@ impl Gauges {
         log.written_at = Some(Instant::now());
         log.average_write = average;
         log.last_writes = [log.last_writes[1], took];
+        if took < SLOW_WRITE {
+            log.slow_writes = Default::default();
+        }
+    }
+
+    /// Some work has occupied the log for this long. Even without records to sync, it delays the
+    /// next promise.
+    pub(crate) fn add_log_work(&self, took: Duration) {
+        if took >= SLOW_WRITE {
+            let slow_writes = &mut self.log.lock().slow_writes;
+            slow_writes.rotate_right(1);
+            slow_writes[0] = took;
+        }
     }
 
     /// The log has waited this long for its present write.
@@ -130,6 +151,11 @@ impl Gauges {
     pub(crate) fn steady_write_time(&self) -> Duration {
         let [before, last] = self.log.lock().last_writes;
         before.min(last)
+    }
+
+    /// The longest recent write of a slow disk; zero after a fast sync. An idle node keeps it.
+    pub(crate) fn slow_write_time(&self) -> Duration {
+        self.log.lock().slow_writes.into_iter().max().unwrap_or_default()
     }
 }
 
@@ -344,6 +370,21 @@ mod tests {
 
     fn step(gauges: &Gauges) -> Option<String> {
         gauges.catch_up()?.describe()
+    }
+
+    #[test]
+    fn a_slow_write_counts_until_a_fast_sync_or_eight_later_writes() {
+        let gauges = Gauges::default();
+        let second = Duration::from_secs(1);
+        gauges.add_log_work(30 * second);
+        for _ in 0..SLOW_WRITES_KEPT {
+            gauges.add_log_work(Duration::ZERO);
+            assert_eq!(gauges.slow_write_time(), 30 * second);
+            gauges.add_log_work(second);
+        }
+        assert_eq!(gauges.slow_write_time(), second);
+        gauges.add_write(SLOW_WRITE / 2);
+        assert_eq!(gauges.slow_write_time(), Duration::ZERO);
     }
 
     #[test]

@@ -12,6 +12,10 @@ use serde::{Deserialize, Serialize};
 use crate::base::ids::NodeId;
 use crate::cluster::quorums::Quorums;
 
+/// A campaign allows for this many writes to a log. A promise waits for the write in progress and
+/// for its own one. The third is a margin, because their durations vary.
+pub(crate) const PROMISE_WRITES: u32 = 3;
+
 /// The links of one node, by peer.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Measurements(BTreeMap<NodeId, LinkMeasurement>);

@@ -89,6 +89,9 @@ pub enum ExtendedInput {
     },
     /// Whether the log of this node completes no write, so that its acceptor can promise nothing.
     LogStalled(bool),
+    /// Whether the replica of this node applies no commands, whatever its log does. A slow log then
+    /// does not excuse [`DiskCondition::Stalled`](crate::DiskCondition::Stalled).
+    ReplicaStuck(bool),
     /// The stored exports after which the disk has the whole log, oldest first. Peers can fetch
     /// them, but unlike [`LocalMessage::SnapshotsStored`] they keep no values in memory.
     Exports(Vec<Manifest>),
@@ -102,7 +105,8 @@ pub enum ExtendedInput {
     /// election role of a witness needs it, because no learner informs that role.
     Members(Configurations),
     /// The time that the slowest node takes for a write to its log; zero if it is unknown. A
-    /// promise waits for up to two writes, so campaigns get more time.
+    /// promise waits for up to two writes, so campaigns get more time. A stall of the log that
+    /// lasts as long as such writes does not keep a node from leading.
     WriteTime(Duration),
     /// The learner may evict these values. Only for the drivers of this workspace.
     #[doc(hidden)]

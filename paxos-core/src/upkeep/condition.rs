@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use super::routing::{Readings, UpkeepEffect};
 use crate::base::ids::Time;
+use crate::protocol::effect::ExtendedInput;
 use crate::protocol::local::{DiskCondition, LocalMessage};
 
 /// By default, a call into the service counts as blocked after this time without progress.
@@ -23,6 +24,7 @@ pub(super) struct Condition {
     call: Option<(u64, Duration)>,
     read_at: Time,
     reported: DiskCondition,
+    is_replica_stuck: bool,
 }
 
 impl Condition {
@@ -35,6 +37,7 @@ impl Condition {
             call: None,
             read_at: Time(0),
             reported: healthy,
+            is_replica_stuck: false,
         }
     }
 
@@ -61,11 +64,13 @@ impl Condition {
             out.push(UpkeepEffect::Blocked(!was_blocked));
         }
         // In these cases too, the node completes no commands and another one should lead.
+        let is_stuck = readings.has_stopped || self.is_blocked() || self.awaits_slot;
+        if std::mem::replace(&mut self.is_replica_stuck, is_stuck) != is_stuck {
+            out.push(UpkeepEffect::Roles(ExtendedInput::ReplicaStuck(is_stuck)));
+        }
         let condition = match self.disk {
             _ if readings.has_stopped => DiskCondition::Stalled,
-            DiskCondition::Healthy if self.is_blocked() || self.awaits_slot => {
-                DiskCondition::Stalled
-            }
+            DiskCondition::Healthy if is_stuck => DiskCondition::Stalled,
             disk => disk,
         };
         if std::mem::replace(&mut self.reported, condition) != condition || repeats {

@@ -25,6 +25,7 @@ mod rejoins;
 mod released;
 mod scenarios;
 mod single_decree;
+mod slow_disks;
 mod stamps;
 mod status;
 mod steady_leader;

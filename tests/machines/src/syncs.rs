@@ -14,8 +14,14 @@ const SLOW_ONE_IN: u64 = 50;
 /// The maximum number of syncs in a slow period.
 const SLOW_SYNCS: u64 = 20;
 
-/// The duration of the next write to a disk, if the disk stalls.
-pub type NextStall = Arc<Mutex<Option<Duration>>>;
+/// How one disk differs from the others.
+#[derive(Default)]
+pub struct DiskDelays {
+    /// The duration of the next write, if the disk stalls.
+    pub next_stall: Option<Duration>,
+    /// Replaces the durations of the run.
+    pub durations: Option<Range<Duration>>,
+}
 
 /// Generates the durations of syncs for all disks of a run.
 pub struct Syncs {
@@ -32,16 +38,21 @@ impl Syncs {
     }
 
     /// The generator for one disk.
-    pub fn for_disk(&self, seed: u64, next_stall: &NextStall) -> Box<dyn FnMut() -> Duration> {
-        let next_stall = next_stall.clone();
+    pub fn for_disk(
+        &self,
+        seed: u64,
+        delays: Arc<Mutex<DiskDelays>>,
+    ) -> Box<dyn FnMut() -> Duration> {
         let mut random = Random::new(seed);
         let mut slow_syncs_left = 0;
-        let Range { start, end } = self.durations;
+        let durations = self.durations.clone();
         let slow = self.slow.clone();
         let slowed = self.slowed.clone();
         Box::new(move || {
+            let mut delays = delays.lock();
+            let Range { start, end } = *delays.durations.as_ref().unwrap_or(&durations);
             let duration = start + random.duration_below(end - start);
-            if let Some(stall) = next_stall.lock().take() {
+            if let Some(stall) = delays.next_stall.take() {
                 return stall;
             }
             if slow_syncs_left == 0 && random.below(SLOW_ONE_IN) == 0 {

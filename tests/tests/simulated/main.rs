@@ -27,6 +27,7 @@ mod rights;
 mod scenarios;
 mod service_commands;
 mod simulation;
+mod slow_disks;
 mod slow_snapshots;
 #[path = "../../../paxos-core/tests/support/values.rs"]
 mod values;

@@ -75,10 +75,14 @@ impl GatewayActor {
         }
     }
 
-    /// An election may follow a survey. The roles then allow for the slowest disk of an acceptor.
+    /// The roles allow for the disk of this node. An election may follow a survey, so they then
+    /// also allow for the slowest disk of an acceptor.
     pub(super) fn update_write_time(&mut self, now: Time) {
         let Some(peers) = self.router.peers.get() else { return };
-        if let Some(slowest) = self.survey.slowest_write(now, |node| peers.needs_votes_of(node)) {
+        let own = self.router.gauges.slow_write_time();
+        if let Some(slowest) =
+            self.survey.slowest_write(now, own, |node| peers.needs_votes_of(node))
+        {
             self.router.send_to_roles(ExtendedInput::WriteTime(slowest));
         }
     }

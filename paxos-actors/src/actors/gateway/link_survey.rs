@@ -110,14 +110,16 @@ impl NodeSurvey {
         }
     }
 
-    /// The slowest recent write of a node that votes, if that time has changed.
+    /// The slowest recent write of this node or of one that votes, if that time has changed.
     pub(super) fn slowest_write(
         &mut self,
         now: Time,
+        own: Duration,
         votes: impl Fn(NodeId) -> bool,
     ) -> Option<Duration> {
         self.write_times.retain(|node, (_, until)| now < *until && votes(*node));
-        let slowest = self.write_times.values().map(|(time, _)| *time).max().unwrap_or_default();
+        let reported = self.write_times.values().map(|(time, _)| *time);
+        let slowest = reported.fold(own.min(WRITE_TIME_MAX), Duration::max);
         (mem::replace(&mut self.slowest_write, slowest) != slowest).then_some(slowest)
     }
 
@@ -168,11 +170,11 @@ mod tests {
         let second = Duration::from_secs(1);
         let at = |seconds| Time(0).after(seconds * second);
         survey.on_write_time(at(0), PEER, second);
-        assert_eq!(survey.slowest_write(at(0), |_| true), Some(second));
+        assert_eq!(survey.slowest_write(at(0), Duration::ZERO, |_| true), Some(second));
         survey.on_write_time(at(39), PEER, Duration::ZERO);
-        assert_eq!(survey.slowest_write(at(39), |_| true), None);
-        assert_eq!(survey.slowest_write(at(40), |_| true), Some(Duration::ZERO));
-        assert_eq!(survey.slowest_write(at(41), |_| true), None);
+        assert_eq!(survey.slowest_write(at(39), Duration::ZERO, |_| true), None);
+        assert_eq!(survey.slowest_write(at(40), Duration::ZERO, |_| true), Some(Duration::ZERO));
+        assert_eq!(survey.slowest_write(at(41), Duration::ZERO, |_| true), None);
     }
 
     #[test]
@@ -182,8 +184,8 @@ mod tests {
         let slow = Duration::from_secs(10);
         survey.on_write_time(Time(0), LEADER, fast);
         survey.on_write_time(Time(0), PEER, slow);
-        assert_eq!(survey.slowest_write(Time(0), |_| true), Some(slow));
-        assert_eq!(survey.slowest_write(Time(1), |node| node != PEER), Some(fast));
+        assert_eq!(survey.slowest_write(Time(0), Duration::ZERO, |_| true), Some(slow));
+        assert_eq!(survey.slowest_write(Time(1), Duration::ZERO, |node| node != PEER), Some(fast));
     }
 
     #[test]

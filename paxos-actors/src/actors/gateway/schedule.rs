@@ -76,8 +76,8 @@ impl Handler<LinksMeasured> for GatewayActor {
         }
         if is_due(&mut self.schedule.cleanup, now, CLEANUP_INTERVAL) {
             self.request_table.drop_disconnected();
-            self.update_write_time(now);
         }
+        self.update_write_time(now);
         let asks = self.router.actors.state.is_some()
             && is_due(&mut self.schedule.progress, now, IDLE_PROGRESS_INTERVAL);
         if asks {

@@ -120,9 +120,11 @@ impl Queue {
         // Status reports contain this duration, so it must follow virtual time too.
         let begun = Instant::now();
         let written = self.log.append_group(&group.records, group.records.iter().any(is_probe));
+        let took = group.delay + begun.elapsed();
+        self.router.gauges.add_log_work(took);
         // Groups without a sync take microseconds, and would hide a slow disk.
         if group.records.iter().any(Record::needs_sync) {
-            self.router.gauges.add_write(group.delay + begun.elapsed());
+            self.router.gauges.add_write(took);
         }
         match written {
             Err(LogError::NoSpace { path }) => {
@@ -214,7 +216,10 @@ impl Queue {
     pub(super) fn idle(&mut self) -> Result<(), LogError> {
         // A node that has stopped at a fork may write no further group.
         unless_full(self.store_forks())?;
-        unless_full(self.log.idle_briefly()).map(|_| ())
+        let begun = Instant::now();
+        unless_full(self.log.idle_briefly())?;
+        self.router.gauges.add_log_work(begun.elapsed());
+        Ok(())
     }
 
     /// The main loop of the log thread: collects the pending jobs, appends them, syncs once, and

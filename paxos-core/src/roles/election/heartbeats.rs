@@ -86,6 +86,7 @@ impl Election {
         if claim.is_some() || heartbeat.leading.is_none() {
             self.detector.heartbeat(from, heartbeat.sequence, heartbeat.sent, now);
         }
+        self.compare_logs(now, from, heartbeat);
         self.observe_follower(now, from, heartbeat);
         self.transfer_if_caught_up(from, heartbeat, out);
         if heartbeat.transferring && self.stage == Stage::Following {
@@ -104,6 +105,7 @@ impl Election {
             self.closed_port = None;
         }
         if self.leader == Some(ballot) {
+            self.rival_since = None;
             self.join_beat(now, from, out);
         }
     }

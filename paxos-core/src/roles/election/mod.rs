@@ -8,6 +8,7 @@
 mod axes;
 mod beat;
 pub mod detector;
+mod disks;
 mod heartbeats;
 mod options;
 pub mod peers;
@@ -39,10 +40,11 @@ use crate::protocol::routing::Message;
 use crate::protocol::value::Proposal;
 use crate::roles::election::detector::Detector;
 use crate::roles::election::detector::custom::CustomDetector;
+use crate::roles::election::disks::LogProgress;
 use crate::roles::election::options::ConfiguredDetector;
 use crate::roles::election::peers::PeerTable;
 use crate::roles::election::placement::Placement;
-use crate::roles::election::successor::{Transfer, successors};
+use crate::roles::election::successor::Transfer;
 
 /// The election role of one node.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -79,6 +81,9 @@ pub struct Election {
     #[serde(default)]
     ready: Ballot,
     campaign_at: Time,
+    /// When the acceptor promised the ballot of another node, until some node leads.
+    #[serde(default)]
+    rival_since: Option<Time>,
     heartbeat_at: Time,
     #[serde(default)]
     beat: Option<beat::BeatState>,
@@ -102,9 +107,11 @@ pub struct Election {
     #[serde(default)]
     write_time: Duration,
     disk: DiskCondition,
-    /// `disk` is also stalled while the service is blocked. The acceptor works then.
+    /// `disk` is also stalled while the replica is stuck. The acceptor works then.
     #[serde(default)]
-    is_log_stalled: bool,
+    is_replica_stuck: bool,
+    #[serde(default)]
+    log: LogProgress,
     /// A transfer was due while no successor could be elected.
     #[serde(default)]
     has_deferred_transfer: bool,
@@ -160,6 +167,7 @@ impl Election {
             given_up: Ballot::ZERO,
             ready: Ballot::ZERO,
             campaign_at: now,
+            rival_since: None,
             heartbeat_at: now,
             beat: None,
             sequence: 0,
@@ -173,7 +181,8 @@ impl Election {
             measured: Measurements::default(),
             write_time: Duration::ZERO,
             disk: DiskCondition::Healthy,
-            is_log_stalled: false,
+            is_replica_stuck: false,
+            log: LogProgress::default(),
             has_deferred_transfer: false,
             service_version: 1,
             upgrade_at: now,
@@ -241,8 +250,11 @@ impl Election {
         self.peers.last_heartbeat(peer).is_none_or(|last| last.after(tolerated) <= now)
     }
 
-    /// Chooses when to campaign: at `earliest`, plus the delay of the policy.
+    /// Chooses when to campaign: at `earliest`, plus the delay of the policy. A higher ballot would
+    /// void the promises that a rival waits for, so their syncs come first.
     fn schedule_campaign(&mut self, earliest: Time) {
+        let promises_synced = self.rival_since.map(|since| since.after(self.promise_time()));
+        let earliest = earliest.max(promises_synced.unwrap_or_default());
         let spread = self.spread() * self.backoff();
         let delay = if self.campaigns_at_random() {
             spread * self.preferred_candidates() + self.random.duration_below(spread)
@@ -253,6 +265,14 @@ impl Election {
             spread * self.rank()
         };
         self.campaign_at = earliest.after(delay);
+    }
+
+    /// Postpones the campaign of this node until that of its rival could have succeeded.
+    fn wait_for_rival(&mut self, now: Time) {
+        if let Some(since) = self.rival_since {
+            let pause = self.network_time() * self.backoff() + self.promise_time();
+            self.schedule_campaign(now.max(since.after(pause)));
+        }
     }
 
     /// The number of candidates that rank before this node. A node that has just started counts all
@@ -326,6 +346,7 @@ impl Election {
             self.upgrade_service(now, out);
             self.resume_transfer(now, out);
         }
+        self.leave_stalled_log(now, out);
     }
 
     /// If the programs of all members support a higher version of the service, the leader proposes
@@ -368,18 +389,8 @@ impl Election {
     /// Whether this node recommends itself to its peers as a leader.
     fn is_suitable_leader(&self, now: Time) -> bool {
         self.peers.can_lead()
-            && self.disk == DiskCondition::Healthy
+            && self.has_working_disk()
             && !self.peers.lacks_slots_of_another_candidate(now)
-    }
-
-    /// Whether the disk of this node cannot write and a reachable node could lead instead. Without
-    /// one, this node still leads, since it can answer reads.
-    fn defers_to_working_disk(&self) -> bool {
-        let could_lead = |node: &NodeId| {
-            self.peers.is_recent(self.now, *node) && self.peers.can_node_lead(*node)
-        };
-        self.disk != DiskCondition::Healthy
-            && successors(self.peers.membership(), self.me).iter().any(could_lead)
     }
 
     /// Whether an external detector suspects this node itself.
@@ -401,6 +412,7 @@ impl Election {
         self.stage = Stage::Leading(ballot);
         self.leader = Some(ballot);
         self.closed_port = None;
+        self.rival_since = None;
         self.highest_ballot = self.highest_ballot.max(ballot);
         self.failures = 0;
         self.transfer = None;
@@ -414,7 +426,7 @@ impl Election {
         self.report_if_ready(now, out);
         self.resign_if_missing_slots(now, out);
         self.leave_if_not_a_member(now, out);
-        if self.is_suspected() || self.defers_to_working_disk() {
+        if self.is_suspected() || self.knows_better_disk() {
             self.begin_transfer(now, None, out);
         }
     }
@@ -499,7 +511,7 @@ impl Election {
                 self.disk = condition;
                 // The driver repeats the message, so a transfer that fails is followed by another.
                 // One without a reachable successor would only pause the entries that end a hold.
-                if self.defers_to_working_disk() {
+                if self.knows_better_disk() {
                     self.begin_transfer(now, None, out);
                 }
             }
@@ -507,8 +519,8 @@ impl Election {
                 self.promised = self.promised.max(ballot);
                 self.highest_ballot = self.highest_ballot.max(ballot);
                 if ballot.node != self.me {
-                    let pause = self.campaign_time() * self.backoff();
-                    self.schedule_campaign(now.after(pause));
+                    self.rival_since = Some(now);
+                    self.wait_for_rival(now);
                 }
             }
             LocalMessage::Elected { ballot } => self.on_elected(now, ballot, out),
@@ -525,7 +537,7 @@ impl Election {
             LocalMessage::SnapshotsDurable { end, checksum, .. } => {
                 self.snapshot = self.snapshot.max((end, checksum));
             }
-            LocalMessage::Synced(synced) => self.synced = self.synced.raised(synced),
+            LocalMessage::Synced(synced) => self.on_synced(synced),
             LocalMessage::MissingSlots { end, .. } => {
                 self.peers.record_missing_below(end);
                 self.resign_if_missing_slots(now, out);
@@ -574,12 +586,17 @@ impl Role for Election {
                     self.peers.cut_off.insert(node);
                 }
             }
-            ExtendedInput::LogStalled(is_stalled) => self.is_log_stalled = is_stalled,
+            ExtendedInput::LogStalled(is_stalled) => self.on_log_stalled(now, is_stalled),
+            ExtendedInput::ReplicaStuck(is_stuck) => self.is_replica_stuck = is_stuck,
             ExtendedInput::Members(ref configurations) => {
                 self.peers.set_reported(configurations.clone());
                 self.forget_removed_nodes(now);
             }
-            ExtendedInput::WriteTime(write_time) => self.write_time = write_time,
+            ExtendedInput::WriteTime(write_time) => {
+                self.write_time = write_time;
+                // The sync of the promise may have shown that the disk is slower, or fast again.
+                self.wait_for_rival(now);
+            }
             ExtendedInput::LeaseStored
             | ExtendedInput::Exports(_)
             | ExtendedInput::Beat

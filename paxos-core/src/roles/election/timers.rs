@@ -1,10 +1,10 @@
-//! The timers of the election role that follow the network.
+//! The timers of the election role that follow the network and the disks.
 
 use std::time::Duration;
 
 use super::Election;
 use crate::base::ids::{NodeId, Time};
-use crate::cluster::measurements::{LinkMeasurement, Measurements};
+use crate::cluster::measurements::{LinkMeasurement, Measurements, PROMISE_WRITES};
 
 impl Election {
     pub(super) fn on_measured(&mut self, measured: &Measurements) {
@@ -24,8 +24,17 @@ impl Election {
 
     /// How long the campaign of another node may take until its first heartbeat as leader arrives.
     pub(super) fn campaign_time(&self) -> Duration {
-        let network = self.options.suspect_after.max(3 * self.slowest_voter().timeout());
-        network.max(self.write_time.saturating_mul(3))
+        self.network_time() + self.promise_time()
+    }
+
+    /// The part of a campaign that its messages may take.
+    pub(super) fn network_time(&self) -> Duration {
+        self.options.suspect_after.max(3 * self.slowest_voter().timeout())
+    }
+
+    /// The part of a campaign that the disks may take.
+    pub(super) fn promise_time(&self) -> Duration {
+        self.write_time.saturating_mul(PROMISE_WRITES)
     }
 
     /// The time after which all voters have heard of a campaign that another node has begun.

@@ -56,7 +56,7 @@ impl Election {
     /// so it counts if that happens within the time of a campaign.
     pub(super) fn obstacle_to_election(&self, now: Time) -> Option<String> {
         let by = now.after(self.campaign_time());
-        let would_promise = self.started.after(self.lease) <= by && !self.is_log_stalled;
+        let would_promise = self.started.after(self.lease) <= by && self.has_working_log();
         let evidence = self.peers.evidence(now, by, would_promise);
         Some(match evidence.shortfall(self.peers.membership())? {
             Shortfall::Commands { votes, needed } | Shortfall::Elections { votes, needed } => {

@@ -410,10 +410,10 @@ impl Proposer {
     /// after the first one, it would depose the new leader. It waits again if too few acceptors
     /// for an election have answered in that time.
     fn campaign_again(&mut self, now: Time, out: &mut Vec<Effect>) {
-        let timeout = self.quorum_timeout();
+        let due = self.leadership.as_ref().and_then(|leadership| self.refusal_deadline(leadership));
         let Some(leadership) = &mut self.leadership else { return };
         let Some(promised) = leadership.refused_by.values().max() else { return };
-        if leadership.refused_since.is_none_or(|since| now < since.after(timeout)) {
+        if due.is_none_or(|due| now < due) {
             return;
         }
         if leadership.is_irreplaceable(&self.configurations.at(self.next).quorums) {
@@ -534,7 +534,14 @@ impl Proposer {
     fn campaign_deadline(&self, leadership: &LeaderState) -> Time {
         let least = if leadership.given_up.is_some() { SUCCESSOR_DOUBLINGS } else { 0 };
         let timeout = self.quorum_timeout() * (1 << self.failures.clamp(least, 6));
-        leadership.started.after(timeout.max(self.timers.write_time.saturating_mul(3)))
+        leadership.started.after(timeout).after(self.promise_time())
+    }
+
+    /// When a `Nack` makes this node campaign again. The rival of a candidate first gets the time
+    /// for the syncs of its promises.
+    fn refusal_deadline(&self, leadership: &LeaderState) -> Option<Time> {
+        let syncs = if leadership.elected { Duration::ZERO } else { self.promise_time() };
+        Some(leadership.refused_since?.after(self.quorum_timeout()).after(syncs))
     }
 
     /// Performs everything that is due.
@@ -680,7 +687,6 @@ impl Role for Proposer {
 
     fn next_deadline(&self) -> Option<Time> {
         let leadership = self.leadership.as_ref()?;
-        let quorum_timeout = self.quorum_timeout();
         let mut deadline = leadership.prepare_at;
         if !leadership.in_flight.is_empty() {
             deadline = deadline.min(leadership.accept_at);
@@ -690,8 +696,8 @@ impl Role for Proposer {
         } else {
             self.campaign_deadline(leadership)
         });
-        if let Some(since) = leadership.refused_since {
-            deadline = deadline.min(since.after(quorum_timeout));
+        if let Some(due) = self.refusal_deadline(leadership) {
+            deadline = deadline.min(due);
         }
         if let Some(end) = self.missing_slots_deadline(leadership) {
             deadline = deadline.min(end);

@@ -1,4 +1,4 @@
-//! The timers of a proposer that follow the network.
+//! The timers of a proposer that follow the network and the disks.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Proposer;
 use crate::base::ids::Time;
-use crate::cluster::measurements::{LinkMeasurement, Measurements};
+use crate::cluster::measurements::{LinkMeasurement, Measurements, PROMISE_WRITES};
 use crate::protocol::effect::{Effect, ExtendedEffect};
 use crate::roles::lease;
 
@@ -78,5 +78,10 @@ impl Proposer {
     /// packet stops a stream for a round trip, and a packet can be lost several times.
     pub(super) fn quorum_timeout(&self) -> Duration {
         (self.options.quorum_timeout + 3 * self.timers.distance).max(4 * self.timers.timeout)
+    }
+
+    /// How long a promise may wait for the disk of its acceptor.
+    pub(super) fn promise_time(&self) -> Duration {
+        self.timers.write_time.saturating_mul(PROMISE_WRITES)
     }
 }

@@ -1,5 +1,6 @@
 //! The faults of processes, disks and clocks.
 
+use std::ops::Range;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -63,7 +64,7 @@ impl VirtualCluster {
         if let Some(machine) = self.nodes.get(&node) {
             self.trace
                 .action(&node.to_string(), &("hang", duration), || "-- its disk stalls".to_owned());
-            *machine.next_stall.lock() = Some(duration);
+            machine.delays.lock().next_stall = Some(duration);
         }
     }
 
@@ -73,8 +74,17 @@ impl VirtualCluster {
         node: NodeId,
         duration: Duration,
     ) -> Option<Box<dyn FnOnce() + Send>> {
-        let next_stall = self.nodes.get(&node)?.next_stall.clone();
-        Some(Box::new(move || *next_stall.lock() = Some(duration)))
+        let delays = self.nodes.get(&node)?.delays.clone();
+        Some(Box::new(move || delays.lock().next_stall = Some(duration)))
+    }
+
+    /// From now on, each write to the disk of a node takes one of these durations.
+    pub fn set_syncs(&self, node: NodeId, durations: Range<Duration>) {
+        if let Some(machine) = self.nodes.get(&node) {
+            let text = || format!("-- its syncs take {durations:?}");
+            self.trace.action(&node.to_string(), &("syncs", &durations), text);
+            machine.delays.lock().durations = Some(durations);
+        }
     }
 
     /// Nodes that start from now on need this long to encode a large live state.

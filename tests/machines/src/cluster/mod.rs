@@ -35,7 +35,7 @@ pub use self::spec::{ClusterSpec, node_address};
 use crate::credentials::{self, CLUSTER};
 use crate::fault_kind::FaultKind;
 use crate::switch::{Host, Switch, address_of};
-use crate::syncs::{NextStall, Syncs};
+use crate::syncs::{DiskDelays, Syncs};
 use crate::trace::{Trace, describe};
 
 /// The clocks of two nodes differ by up to this at the start, about twelve days.
@@ -74,8 +74,7 @@ struct Machine {
     clock: RuntimeClock,
     file: ClusterFile,
     settings: NodeSettings,
-    /// The duration of the next write, if the disk stalls.
-    next_stall: NextStall,
+    delays: Arc<Mutex<DiskDelays>>,
     /// The injected disk failure after which the node must stop.
     expected_fault: Option<FaultKind>,
     /// Whether the disk was damaged or lost. The node must then refuse to start.
@@ -223,7 +222,9 @@ impl VirtualCluster {
             disk: Box::new(machine.disk.clone()),
             snapshots: Box::new(machine.disk.clone()),
             lock: None,
-            writes: Writes::Delayed(self.syncs.for_disk(self.random.draw(), &machine.next_stall)),
+            writes: Writes::Delayed(
+                self.syncs.for_disk(self.random.draw(), machine.delays.clone()),
+            ),
             clock: Clock::Runtime(machine.clock.clone()),
             network: Network {
                 sockets: Arc::new(host.clone()),
@@ -418,7 +419,7 @@ impl Machine {
             clock,
             file: spec.file.clone(),
             settings: spec.settings.clone(),
-            next_stall: Arc::default(),
+            delays: Arc::default(),
             expected_fault: None,
             damaged: false,
             running: None,
