@@ -6,7 +6,7 @@ mod vote_limit;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use actix::Recipient;
@@ -73,11 +73,13 @@ struct PeerArrivals {
 struct Written {
     at: Time,
     synced: Synced,
+    /// Set once the log has synced the run and its address.
+    is_durable: Arc<AtomicBool>,
 }
 
 fn written(run: PeerRun, at: Time) -> (PeerRun, Written) {
     let synced = run.synced;
-    (run, Written { at, synced })
+    (run, Written { at, synced, is_durable: Arc::default() })
 }
 
 impl Ingress {
@@ -136,6 +138,31 @@ impl Ingress {
         };
         runs.insert(node, written(run.clone(), self.router.clock.now()));
         Ok(Some(run))
+    }
+
+    /// Accepts a peer once its run is durable. `run` is the result of [`Self::check_run`].
+    fn accept_when_durable(
+        &self,
+        node: NodeId,
+        run: Option<PeerRun>,
+        answer: oneshot::Sender<Result<(), PeerRefusal>>,
+    ) {
+        let is_durable = self.runs.lock().get(&node).map(|(_, written)| written.is_durable.clone());
+        let is_durable = is_durable.unwrap_or_default();
+        // A slow, busy log outlasts the time limit of every hello. The peer's next attempt after
+        // the sync must not wait again.
+        if is_durable.load(Ordering::Acquire) && !self.router.gauges.slow_write_time().is_zero() {
+            answer.send(Ok(())).ok();
+            return;
+        }
+        let (done, synced) = oneshot::channel();
+        self.router.actors.log.do_send(LogInput::RecordRun { node, run, done });
+        tokio::spawn(async move {
+            if synced.await.is_ok() {
+                is_durable.store(true, Ordering::Release);
+                answer.send(Ok(())).ok();
+            }
+        });
     }
 
     /// Proposes the change of a setting, if the caller may ask for it.
@@ -260,7 +287,8 @@ impl Ingress {
         let is_due =
             run.synced != written.synced && written.at.after(SYNCED_RECORD_INTERVAL) <= now;
         if is_due && self.router.backpressure.log_capacity() == LogCapacity::Open {
-            *written = Written { at: now, synced: run.synced };
+            written.at = now;
+            written.synced = run.synced;
             // Nothing waits for this record.
             let done = oneshot::channel().0;
             self.router.actors.log.do_send(LogInput::RecordRun {
@@ -308,13 +336,7 @@ impl Service for Ingress {
             }
             Ok(run) => {
                 peers.peer_connected(hello.node, from);
-                let (done, synced) = oneshot::channel();
-                self.router.actors.log.do_send(LogInput::RecordRun { node: hello.node, run, done });
-                tokio::spawn(async move {
-                    if synced.await.is_ok() {
-                        answer.send(Ok(())).ok();
-                    }
-                });
+                self.accept_when_durable(hello.node, run, answer);
             }
         }
         answered

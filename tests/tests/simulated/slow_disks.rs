@@ -10,6 +10,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use paxos_actors::NodeStep;
 use paxos_core::{AcceptorMessage, Ballot, ElectionPolicy, Message, NodeId};
+use paxos_net::ClientConfig;
 use paxos_simulator::simulation::Sum;
 use paxos_virtual::{Cluster, LinkProfile, Printed, Setup, Trace, in_virtual_time};
 use tokio::time::{Instant, sleep};
@@ -279,5 +280,26 @@ fn disks_that_are_fast_again_delay_neither_a_transfer_nor_a_failover() {
         run.cluster.crash(leader);
         let took = run.await_successor().await;
         assert!(took < 400 * MS, "{took:?}");
+    });
+}
+
+#[test]
+fn a_node_restarts_and_takes_over_while_syncs_outlast_the_limit_of_a_hello() {
+    in_virtual_time(async {
+        let mut run = Run::led(&NEAR).await;
+        run.set_all_syncs(&millis(3100, 3200));
+        run.send(1, None, u64::MAX);
+        run.await_answers(1).await;
+        let restarted = run.followers()[0];
+        run.cluster.crash(restarted);
+        run.cluster.start(restarted).unwrap();
+        let client = run.cluster.client_with_timeout(2, Some(restarted), 60 * SECOND).unwrap();
+        client.execute_as::<Sum>(&1).await.unwrap();
+
+        run.cluster.checkers().allow_elections();
+        let admin =
+            run.cluster.admin().unwrap().with_adaptive_timeout(ClientConfig::TIMEOUT_ROUND_TRIPS);
+        assert_eq!(admin.transfer(run.leader(), Some(restarted)).await, Ok(restarted));
+        run.await_answers(1).await;
     });
 }
