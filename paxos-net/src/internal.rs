@@ -6,6 +6,7 @@ pub use crate::client::drops::read_failure;
 pub use crate::client::health::backups::{BACKUP_LAG_MAX, CLOCK_TOLERANCE};
 pub use crate::client::health::{has_small_mtu, shortfall_of_running};
 pub use crate::client::pace::measured_timeout;
+pub use crate::client::typed::execute_keyed;
 pub use crate::endpoint::dial::link::{end_former_lives, peer_versions};
 pub use crate::transport::busy_port::retry_while_in_use;
 pub use crate::wire::drops::FailurePage;

@@ -53,7 +53,7 @@ pub enum ClientError {
         /// Why the outcome is unknown.
         why: String,
     },
-    /// A command with an idempotency key was sent and may have run.
+    /// A command with an idempotency key may have run, in this call or in an earlier one.
     #[error(
         "outcome unknown ({0}): the command may have run or may yet run; retry with the same \
          idempotency key"
@@ -123,7 +123,8 @@ pub enum ClientError {
 }
 
 impl ClientError {
-    /// Whether the command certainly had no effect, and never will.
+    /// Whether the command certainly had no effect, and never will. This concerns only the failed
+    /// call: after an unknown outcome, only the stored reply shows what the earlier call has done.
     pub fn certainly_not_applied(&self) -> bool {
         !matches!(
             self,

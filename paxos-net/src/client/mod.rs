@@ -32,7 +32,7 @@ mod sessions;
 mod setting;
 #[cfg(test)]
 mod tests;
-mod typed;
+pub(crate) mod typed;
 mod watcher;
 mod window;
 mod wire;
@@ -428,13 +428,14 @@ impl Client {
     /// from any node.
     ///
     /// # Errors
-    /// See [`ClientError`]. After [`ClientError::KeyedOutcomeUnknown`], repeat the call.
+    /// See [`ClientError`]. After [`ClientError::KeyedOutcomeUnknown`], repeat the call. It is also
+    /// the error if the cluster is busy, full or unavailable, because an earlier call may have run.
     pub async fn execute_once(
         &self,
         key: IdempotencyKey,
         command: Bytes,
     ) -> Result<Bytes, ClientError> {
-        let reply = self.run_once(key, command).await?;
+        let reply = self.run_once(key, command).await.map_err(error_of_keyed_call)?;
         Ok(marks::replayed_in(&reply).unwrap_or(reply))
     }
 
@@ -602,6 +603,19 @@ fn error_of_repeat(error: ClientError, session: SessionId, sequence: u64) -> Cli
     match error {
         ClientError::Rejected(why) if why.may_have_run() => {
             ClientError::Unknown { session, sequence, why: why.to_string() }
+        }
+        error => error,
+    }
+}
+
+/// A call that does not reach the table of keys cannot tell whether an earlier one has run.
+fn error_of_keyed_call(error: ClientError) -> ClientError {
+    match error {
+        ClientError::Busy
+        | ClientError::Unavailable(_)
+        | ClientError::Unreachable { .. }
+        | ClientError::Refused(Refused::NoSpace) => {
+            ClientError::KeyedOutcomeUnknown(error.to_string())
         }
         error => error,
     }

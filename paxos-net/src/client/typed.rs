@@ -8,7 +8,7 @@ use paxos_core::{
 };
 use serde::Serialize;
 
-use super::{Client, ClientError, Read, error_of_repeat};
+use super::{Client, ClientError, Read, error_of_keyed_call, error_of_repeat};
 
 impl Client {
     /// Checks that the cluster runs the service `S`. [`Client::execute_as`] and
@@ -58,10 +58,7 @@ impl Client {
         key: IdempotencyKey,
         command: &S::Command,
     ) -> Result<(S::Reply, bool), ClientError> {
-        self.check_service::<S>()?;
-        let reply = send::<S, _, _, _>(command, |bytes| self.run_once(key.clone(), bytes)).await?;
-        let replayed = marks::replayed_in(&reply);
-        Ok((decode_reply::<S>(replayed.as_ref().unwrap_or(&reply))?, replayed.is_some()))
+        execute_keyed::<S>(self, key, command).await.map_err(error_of_keyed_call)
     }
 
     /// [`Client::query`] with the types of a state machine.
@@ -101,6 +98,21 @@ impl Client {
         }
         decode_reply::<S>(&done.map_err(|error| error_of_repeat(error, session, sequence))?)
     }
+}
+
+/// Like [`Client::execute_or_replay_as`], for a caller that accounts for earlier attempts itself.
+///
+/// # Errors
+/// They describe only this call.
+pub async fn execute_keyed<S: StateMachine>(
+    client: &Client,
+    key: IdempotencyKey,
+    command: &S::Command,
+) -> Result<(S::Reply, bool), ClientError> {
+    client.check_service::<S>()?;
+    let reply = send::<S, _, _, _>(command, |bytes| client.run_once(key.clone(), bytes)).await?;
+    let replayed = marks::replayed_in(&reply);
+    Ok((decode_reply::<S>(replayed.as_ref().unwrap_or(&reply))?, replayed.is_some()))
 }
 
 /// Sends a command or query. A cluster that has not yet switched to the self-describing encoding

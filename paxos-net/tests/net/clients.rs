@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use paxos_core::{NodeId, ReadLevel, Rejection, SessionId, Slot};
+use paxos_core::{IdempotencyKey, NodeId, ReadLevel, Rejection, SessionId, Slot};
 use paxos_net::client::{Client, ClientError};
 use paxos_net::codec::Codec;
 use paxos_net::endpoint::Endpoint;
@@ -186,7 +186,16 @@ async fn without_a_quorum_the_error_says_so_and_nothing_was_applied() {
     let (world, stub, endpoint) = one_node();
     let client = world.impatient_client(&endpoint, Duration::from_secs(3));
     stub.set_behavior(Behavior::NoQuorum);
-    let error = client.execute_as::<Sum>(&1).await.unwrap_err();
+    let key = IdempotencyKey::new("key", b"");
+    let (new, typed, untyped) = tokio::join!(
+        client.execute_as::<Sum>(&1),
+        client.execute_once_as::<Sum>(key.clone(), &1),
+        client.execute_once(key, encoded(&1u64)),
+    );
+    // An earlier call may have run the command of a key.
+    let unknown = ClientError::KeyedOutcomeUnknown("no quorum: reached 1 of 3, need 2".to_owned());
+    assert_eq!((typed, untyped), (Err(unknown.clone()), Err(unknown)));
+    let error = new.unwrap_err();
     assert_eq!(error, ClientError::Unavailable(Unavailable { reached: 1, total: 3, needed: 2 }));
     assert_eq!(error.to_string(), "no quorum: reached 1 of 3, need 2");
     assert!(error.certainly_not_applied());

@@ -6,6 +6,7 @@ use clap::Args;
 use paxos_actors::http::{BODY_MAX, parse_json, to_json};
 use paxos_core::{IdempotencyKey, StateMachine};
 use paxos_net::ClientError;
+use paxos_net::internal::execute_keyed;
 use serde::Serialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 
@@ -61,7 +62,7 @@ impl RunCommand {
             None => client.execute_as::<S>(&command).await.map_err(advise_key),
             Some(key) => {
                 let key = IdempotencyKey::new(key, normalized(&text)?.as_bytes());
-                Ok(client.execute_once_as::<S>(key, &command).await?)
+                Ok(execute_keyed::<S>(client, key, &command).await.map_err(advise_repeat)?.0)
             }
         })?;
         let text = text_of(&reply, "the command ran, but its reply")?;
@@ -90,6 +91,22 @@ fn advise_key(error: ClientError) -> anyhow::Error {
          twice. A repeat is safe only if the first call has had the same --idempotency-key"
     );
     Fault::new(Exit::of_code(error.exit_code()), text).into()
+}
+
+/// A call that has not reached the table of keys cannot tell what an earlier one has done. Its exit
+/// code still names the cause.
+fn advise_repeat(error: ClientError) -> anyhow::Error {
+    let exit = Exit::of_code(error.exit_code());
+    if !error.certainly_not_applied()
+        || !matches!(exit, Exit::NoQuorum | Exit::TryAgain | Exit::Disk)
+    {
+        return error.into();
+    }
+    let text = format!(
+        "{error}; an earlier call with this --idempotency-key may have had an effect, so repeat it \
+         with the same key"
+    );
+    Fault::new(exit, text).into()
 }
 
 /// The argument, or stdin for `-`.
@@ -153,6 +170,14 @@ mod tests {
         ] {
             assert!(set(text).unwrap_err().contains(reason), "{text}: {:?}", set(text));
         }
+    }
+
+    #[test]
+    fn a_busy_cluster_does_not_deny_an_earlier_call_with_the_key() {
+        let error = advise_repeat(ClientError::Busy);
+        assert_eq!(Exit::of(&error), Exit::TryAgain);
+        assert!(error.to_string().contains("may have had an effect"), "{error}");
+        assert_eq!(advise_repeat(ClientError::Denied).to_string(), ClientError::Denied.to_string());
     }
 
     #[test]

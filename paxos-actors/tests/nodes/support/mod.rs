@@ -38,6 +38,7 @@ pub async fn answered<T>(mut call: impl AsyncFnMut() -> Result<T, ClientError>) 
     loop {
         match call().await {
             Ok(answer) => return answer,
+            Err(ClientError::KeyedOutcomeUnknown(_)) => {}
             Err(error) if error.certainly_not_applied() => {}
             Err(error) => panic!("{error}"),
         }
