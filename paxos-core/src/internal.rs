@@ -18,6 +18,7 @@ pub use crate::roles::assembly::RoleAssembly;
 pub use crate::roles::learner::{pass_logged, untrimmed_slots};
 pub use crate::service::command_basis::CommandBasis;
 pub use crate::service::drop_history::{DropHistory, DropRecord};
+pub use crate::service::key_use::KeyUse;
 pub use crate::service::read_memo::{ReadMemo, RecordedRead, detach_memos};
 pub use crate::service::replica::conversion::change_service;
 pub use crate::service::replica::cursor::{LogClocks, service_version_at};
@@ -25,6 +26,7 @@ pub use crate::service::replica::dropping::{
     CommandWatch, apply_watched, drop_history, drops_in_snapshot, plan_drops,
 };
 pub use crate::service::replica::history_mark::HistoryMark;
+pub use crate::service::replica::keys::is_key_lookup;
 pub use crate::service::replica::old_readers::{
     ConvertedStart, convert_start, convert_value, original_snapshot, original_value,
 };

@@ -12,6 +12,7 @@ use futures_util::StreamExt;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::timeout;
 
+use super::headers::is_repeatable;
 use super::{BODY_MAX, BODY_TIMEOUT, HttpError};
 
 /// Bodies of up to this many bytes need no share of the total, so that large ones cannot block
@@ -44,6 +45,8 @@ pub(super) fn of(request: &impl HttpMessage) -> Bytes {
 
 /// Answers a request without reading the rest of its body, and closes the connection.
 pub(super) fn refuse(mut request: ServiceRequest, error: HttpError) -> ServiceResponse {
+    // The node cannot look up a key without the body and the identity of its request.
+    let error = if is_repeatable(request.request()) { error.with_unknown_outcome() } else { error };
     let unread = request.take_payload();
     close_after(request.error_response(error), unread)
 }

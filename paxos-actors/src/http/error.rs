@@ -19,6 +19,7 @@ const KEPT_BYTES: usize = 200;
 ///
 /// The status follows from the exit code that the command line would have. If the outcome of a
 /// command is unknown, it is 504. If a repeat has decided on another command, it is 422.
+/// The server replaces an error that would deny an effect of a request with an idempotency key.
 ///
 /// | exit code | status |
 /// |---|---|
@@ -29,7 +30,7 @@ const KEPT_BYTES: usize = 200;
 /// | 74, disk full | 507 |
 /// | 75, busy or timed out | 429 with `Retry-After` |
 /// | 77, not allowed | 403 |
-#[derive(Clone, Debug, PartialEq, Eq, Error, Serialize)]
+#[derive(Clone, Debug, Eq, Error, Serialize)]
 #[error("{message}")]
 pub struct HttpError {
     #[serde(skip)]
@@ -39,12 +40,15 @@ pub struct HttpError {
     /// Distinguishes the error from others with its status.
     #[serde(skip_serializing_if = "Option::is_none")]
     code: Option<&'static str>,
+    /// See [`HttpError::denies_effect`].
+    #[serde(skip)]
+    denies_effect: bool,
 }
 
 impl HttpError {
     /// An error with this status.
     pub fn new(status: StatusCode, message: impl Into<String>) -> Self {
-        HttpError { status, message: message.into(), code: None }
+        HttpError { status, message: message.into(), code: None, denies_effect: false }
     }
 
     /// The request is wrong: 400.
@@ -105,6 +109,52 @@ impl HttpError {
                        the token is the password, with any user name";
         Self::new(StatusCode::UNAUTHORIZED, message)
     }
+
+    /// Whether the same request may succeed later, after an answer with this status.
+    pub(super) fn is_temporary(status: StatusCode) -> bool {
+        matches!(
+            status,
+            StatusCode::TOO_MANY_REQUESTS
+                | StatusCode::SERVICE_UNAVAILABLE
+                | StatusCode::INSUFFICIENT_STORAGE
+        )
+    }
+
+    /// Whether the framework says that a call had no effect. The sender would take that for a
+    /// statement about its whole request.
+    pub(super) fn denies_effect(&self) -> bool {
+        self.denies_effect
+    }
+
+    /// The same error for a request whose earlier attempts the node cannot look up.
+    pub(super) fn with_unknown_outcome(self) -> Self {
+        let message = format!(
+            "{self}; an earlier attempt with this Idempotency-Key may have had an effect, so keep \
+             the key for a repeat"
+        );
+        HttpError { code: Some("outcome_unknown"), ..Self::new(self.status, message) }
+    }
+
+    /// The error for a request that has failed in this way after one of its commands has run.
+    pub(super) fn after_effect(self) -> Self {
+        let (status, advice) = if Self::is_temporary(self.status) {
+            (StatusCode::GATEWAY_TIMEOUT, "repeat it with the same Idempotency-Key")
+        } else {
+            (StatusCode::UNPROCESSABLE_ENTITY, "look up the result before you use a new key")
+        };
+        let message = format!(
+            "a command of this request has run, and its effect stays: {advice}. A later step has \
+             failed: {self}"
+        );
+        HttpError { code: Some("partly_applied"), ..Self::new(status, message) }
+    }
+}
+
+/// Two errors are equal if their answers are.
+impl PartialEq for HttpError {
+    fn eq(&self, other: &Self) -> bool {
+        self.status == other.status && self.message == other.message && self.code == other.code
+    }
 }
 
 /// Both ends of a long message. They name the field, and what was expected.
@@ -128,7 +178,8 @@ impl From<ClientError> for HttpError {
                 return Self::new(StatusCode::GATEWAY_TIMEOUT, message);
             }
             ClientError::Dropped => {
-                return HttpError { code: Some("dropped"), ..Self::rejected(&error) };
+                let code = Some("dropped");
+                return HttpError { code, denies_effect: true, ..Self::rejected(&error) };
             }
             // Status 409 would promise that the request had no effect.
             ClientError::Rejected(Rejection::RepeatDiffers) => {
@@ -147,7 +198,10 @@ impl From<ClientError> for HttpError {
                 _ => StatusCode::INTERNAL_SERVER_ERROR,
             },
         };
-        Self::new(status, error.to_string())
+        // A fault of the node makes no promise, and must stay visible as one.
+        let denies_effect =
+            error.certainly_not_applied() && status != StatusCode::INTERNAL_SERVER_ERROR;
+        HttpError { denies_effect, ..Self::new(status, error.to_string()) }
     }
 }
 

@@ -15,6 +15,30 @@ use super::HttpError;
 /// The header that makes a repeated command run once.
 pub(super) const IDEMPOTENCY_KEY: &str = "Idempotency-Key";
 
+/// Whether a request may have an effect, judging by its method and path.
+pub(super) fn may_run_commands(request: &HttpRequest) -> bool {
+    !request.method().is_safe() && request.path() != "/v1/query"
+}
+
+/// Whether an earlier attempt may have had an effect under the key of this request.
+pub(super) fn is_repeatable(request: &HttpRequest) -> bool {
+    request.headers().contains_key(IDEMPOTENCY_KEY) && may_run_commands(request)
+}
+
+/// The value of a header that must not have several ones.
+pub(super) fn single_value<'a>(
+    request: &'a HttpRequest,
+    name: &str,
+) -> Result<Option<&'a str>, HttpError> {
+    let mut values = request.headers().get_all(name);
+    let first = values.next();
+    if values.any(|value| Some(value) != first) {
+        return Err(HttpError::invalid(format!("{name} has two values: send one")));
+    }
+    let invalid = |_| HttpError::invalid(format!("{name} must consist of ASCII characters"));
+    first.map(HeaderValue::to_str).transpose().map_err(invalid)
+}
+
 /// Passes a request to its handler, if its headers allow that. `own` are the headers that the
 /// handler reads itself, in lower case.
 pub(super) async fn call_checked(

@@ -34,6 +34,7 @@
 
 mod access;
 mod arguments;
+mod attempt;
 mod authenticate;
 mod body;
 mod caller;
@@ -55,6 +56,7 @@ mod metrics;
 mod openapi;
 mod page;
 mod proxy;
+mod request_keys;
 mod response_headers;
 mod result_memory;
 mod route_closure;
@@ -107,6 +109,7 @@ use crate::config::settings::NodeSettings;
 use crate::config::start_error::StartError;
 use crate::runtime::router::SharedRouter;
 use access::HttpAccess;
+use attempt::AnswerCheck;
 use connections::{HttpConnection, HttpConnections};
 use methods::PathMethods;
 use metrics::Metrics;
@@ -343,7 +346,9 @@ async fn admit(
     let mut response = match server.access.check(&request, Some(&server.login_client)).await {
         Ok(()) => match body::receive(&mut request, &server.body_memory).await {
             Ok(_memory) => match connection.begin_request(is_probe) {
-                Some(busy) => body::keep_while_streaming(call(&paths, request, next).await?, busy),
+                Some(busy) => {
+                    body::keep_while_streaming(call(&server, &paths, request, next).await?, busy)
+                }
                 None => body::refuse(request, HttpError::busy("too many requests are in progress")),
             },
             Err(error) => body::refuse(request, error),
@@ -367,15 +372,24 @@ async fn admit(
 }
 
 async fn call(
+    server: &ServerState,
     paths: &PathMethods,
     request: ServiceRequest,
     next: Next<BoxBody>,
 ) -> actix_web::Result<ServiceResponse> {
+    let check = AnswerCheck::of(request.request(), server);
     let response = match paths.own_headers(request.request()) {
         Some(own) => headers::call_checked(request, &own, next).await,
         None => next.call(request).await,
     };
-    Ok(events::unless_denied(response?).await)
+    let answer = match response {
+        Ok(response) => Ok(events::unless_denied(response).await),
+        failed => failed,
+    };
+    match check {
+        Some(check) => Box::pin(check.apply(answer)).await,
+        None => answer,
+    }
 }
 
 /// A caller without credentials gets no reason, no memory for a body, and no lasting connection.

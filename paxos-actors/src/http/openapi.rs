@@ -5,8 +5,9 @@ use serde::Serialize;
 use serde_json::{Value, json};
 use utoipa::openapi::OpenApi;
 
-use super::caller::{KEY_MAX, LAST_EVENT_ID};
+use super::caller::LAST_EVENT_ID;
 use super::headers::IDEMPOTENCY_KEY;
+use super::request_keys::KEY_MAX;
 use crate::config::public_url::PublicUrl;
 
 const METHODS: [&str; 5] = ["get", "post", "put", "patch", "delete"];
@@ -36,7 +37,7 @@ const ERRORS: [(&str, &str); 14] = [
 
 /// The further errors of a path that can run commands.
 const COMMAND_ERRORS: [(&str, &str); 2] = [
-    ("422", "An earlier attempt with this `Idempotency-Key` has run another command."),
+    ("422", "A command has run under this `Idempotency-Key`, but its answer is not available."),
     ("504", "The outcome is unknown. Repeat with the same `Idempotency-Key`."),
 ];
 
@@ -213,7 +214,9 @@ fn common_schemas() -> [(&'static str, Value); 4] {
     error["properties"]["code"] = json!({
         "type": "string",
         "description": "`dropped` if the command has failed on every replica, and had no effect. \
-                        `repeat_differs` with status 422.",
+                        `repeat_differs` if an earlier attempt has decided otherwise. \
+                        `partly_applied` if a step has failed after a command had an effect. \
+                        `outcome_unknown` if an earlier attempt may have had an effect.",
     });
     error["required"] = json!(["v", "error"]);
     let read_fields = json!({

@@ -13,6 +13,7 @@ use tokio::time::{Instant, sleep};
 
 use super::HttpError;
 use super::connections::HttpConnection;
+use super::headers::may_run_commands;
 
 /// The server accepts no further large result while this many bytes wait.
 pub(super) const RESULTS_MAX: usize = 256 << 20;
@@ -90,7 +91,7 @@ impl ResultMemory {
             Ok(Ok(chunks)) => {
                 BoxBody::new(SizedStream::new(size, stream::iter(chunks.map(Ok::<_, HttpError>))))
             }
-            Ok(Err(busy)) if request.method().is_safe() || request.path() == "/v1/query" => {
+            Ok(Err(busy)) if !may_run_commands(&request) => {
                 return ServiceResponse::from_err(busy, request);
             }
             // The status 429 would invite the client to run a command twice.

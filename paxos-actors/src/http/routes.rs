@@ -146,7 +146,6 @@ async fn command(
 )]
 async fn query(caller: HttpCaller, service: Data<ServiceCalls>) -> Result<HttpResponse, HttpError> {
     let ReadParameter { read } = parameters(&caller.request)?;
-    caller.begin_memo(None);
     (service.query)(caller, read).await
 }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use actix_web::{HttpMessage, HttpRequest};
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use paxos_core::{ClusterId, NodeId};
@@ -13,8 +14,8 @@ use tokio::sync::{Semaphore, watch};
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
-use super::access::HttpAccess;
-use super::login::ANONYMOUS;
+use super::access::{CertifiedClient, HttpAccess};
+use super::login::{ANONYMOUS, HttpUser};
 use super::metrics::Metrics;
 use super::result_memory::ResultMemory;
 use super::stream_quota::StreamQuota;
@@ -69,8 +70,20 @@ pub(super) struct LiveStatus {
 }
 
 impl ServerState {
+    /// The identity of the sender of a request if it has a name, and its client.
+    pub(super) fn sender_of(&self, request: &HttpRequest) -> (Option<String>, Client) {
+        let user = request.extensions().get::<HttpUser>().map(|user| user.identity.clone());
+        let certified = request.conn_data::<CertifiedClient>();
+        let identity = user.or_else(|| Some(certified?.borrow().identity().name()));
+        let client = match &identity {
+            Some(identity) => self.client_of(identity),
+            None => self.client.clone(),
+        };
+        (identity, client)
+    }
+
     /// The client of an identity. Its requests share it, or each would open a new session.
-    pub(super) fn client_of(&self, identity: &str) -> Client {
+    fn client_of(&self, identity: &str) -> Client {
         let mut clients = self.named_clients.lock();
         if let Some(client) = clients.get(identity) {
             return client.clone();

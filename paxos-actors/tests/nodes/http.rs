@@ -7,6 +7,7 @@ mod cache_buster;
 mod decisions;
 mod headers;
 mod logins;
+mod repeats;
 
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};

@@ -31,7 +31,7 @@ const BASIS_MASK: u64 = !(REQUEST_MASK | MARK_MASK);
 /// A hash of the inputs from which a route derives its commands.
 ///
 /// Invariant: the hash never changes, because a repeat may arrive at a node of another release.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CommandBasis {
     inputs: u64,
     hash: u64,

@@ -11,6 +11,7 @@ pub mod event_buffer;
 mod event_index;
 pub mod events;
 mod key_table;
+pub(crate) mod key_use;
 pub mod keyed_replies;
 mod large_events;
 pub mod limits;

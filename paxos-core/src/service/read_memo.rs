@@ -60,7 +60,7 @@ impl ReadMemo {
     }
 
     /// The key, if the query is a [lookup](Self::lookup).
-    pub fn key_in_lookup(query: &[u8]) -> Option<IdempotencyKey> {
+    pub(super) fn key_in_lookup(query: &[u8]) -> Option<IdempotencyKey> {
         decode(query.strip_prefix(&MEMO_LOOKUP)?)
     }
 
@@ -70,6 +70,11 @@ impl ReadMemo {
             Some((request, reads)) if request == key.request() => ReadMemo { reads },
             _ => ReadMemo::default(),
         }
+    }
+
+    /// Whether it has no read.
+    pub fn is_empty(&self) -> bool {
+        self.reads.is_empty()
     }
 
     /// Adds a read, unless the memo would exceed its limit.
@@ -90,7 +95,7 @@ impl ReadMemo {
 
     /// The same key with a basis and this memo; `None` if the memo is empty.
     pub fn attach_to(&self, key: &IdempotencyKey, basis: CommandBasis) -> Option<IdempotencyKey> {
-        if self.reads.is_empty() {
+        if self.is_empty() {
             return None;
         }
         let padding = "\0".repeat(IdempotencyKey::BYTES_MAX.checked_sub(key.size())?);

@@ -5,7 +5,7 @@ pub(crate) mod conversion;
 pub(crate) mod cursor;
 pub(crate) mod dropping;
 pub(crate) mod history_mark;
-mod keys;
+pub(crate) mod keys;
 mod migrated;
 pub(crate) mod old_readers;
 pub(crate) mod overdue;
@@ -56,7 +56,6 @@ use crate::service::events::{Event, TopicFilter};
 use crate::service::key_table::KeyTable;
 use crate::service::keyed_replies::KeyedReplies;
 use crate::service::limits::{RESULT_MAX, oversized_reply};
-use crate::service::read_memo::ReadMemo;
 use crate::service::rejection::Rejection;
 use crate::service::sessions::{Admission, Sessions};
 use crate::service::snapshot_schedule::bytes_of;
@@ -659,9 +658,8 @@ impl<S: StateMachine> Replica<S> {
     /// # Errors
     /// As for [`Replica::query`].
     pub fn query_for(&self, identity: &str, now: Time, bytes: &[u8]) -> Result<Bytes, Rejection> {
-        if let Some(key) = ReadMemo::key_in_lookup(bytes) {
-            // No rule for access applies: this identity has received all these answers before.
-            return Ok(Bytes::copy_from_slice(self.keys.memo(identity, &key).unwrap_or_default()));
+        if let Some(answer) = self.answer_key_lookup(identity, bytes) {
+            return Ok(answer);
         }
         // No other program reads a query, so the version of the cluster does not matter.
         self.accepted_encodings().check(bytes, u32::MAX)?;

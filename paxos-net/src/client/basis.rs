@@ -24,13 +24,16 @@ struct RequestInputs {
     basis: CommandBasis,
     memo: ReadMemo,
     earlier: Option<Arc<EarlierReads>>,
+    /// See [`SharedBasis::has_missed_memo`].
+    has_missed_memo: bool,
 }
 
 /// What an earlier attempt has read before the command with this key. The first query fetches it.
 #[derive(Debug)]
 struct EarlierReads {
     key: IdempotencyKey,
-    memo: OnceCell<Mutex<ReadMemo>>,
+    /// `None` if the cluster had no memo.
+    memo: OnceCell<Option<Mutex<ReadMemo>>>,
 }
 
 impl SharedBasis {
@@ -51,7 +54,14 @@ impl SharedBasis {
     pub fn begin_memo(&self, replay: Option<IdempotencyKey>) {
         let mut inputs = self.inputs.lock();
         inputs.memo = ReadMemo::default();
+        inputs.has_missed_memo = false;
         inputs.earlier = replay.map(|key| Arc::new(EarlierReads { key, memo: OnceCell::new() }));
+    }
+
+    /// Whether a query since [`Self::begin_memo`] had no memo to replay. Another attempt may have
+    /// stored one later.
+    pub fn has_missed_memo(&self) -> bool {
+        self.inputs.lock().has_missed_memo
     }
 
     /// The same key with the basis and the memo; `None` if the memo is empty.
@@ -84,7 +94,7 @@ impl SharedBasis {
             self.inputs.lock().basis.complete(number, &read.answer);
             return Ok(read);
         }
-        let read = match self.replay(client, &query).await {
+        let read = match self.replay(client, &query).await? {
             Some(read) => read,
             None => {
                 let Read { answer, source } = client.ask_query(query.clone(), level).await?;
@@ -99,15 +109,28 @@ impl SharedBasis {
         Ok(Read { answer, source: ReadSource { level, next, behind_ms } })
     }
 
-    async fn replay(&self, client: &Client, query: &[u8]) -> Option<RecordedRead> {
-        let earlier = self.inputs.lock().earlier.clone()?;
-        let memo = earlier.memo.get_or_init(|| fetch_memo(client, &earlier.key)).await;
-        memo.lock().take(query)
+    async fn replay(
+        &self,
+        client: &Client,
+        query: &[u8],
+    ) -> Result<Option<RecordedRead>, ClientError> {
+        let earlier = self.inputs.lock().earlier.clone();
+        if let Some(earlier) = &earlier
+            && let Some(memo) = earlier.memo.get_or_try_init(|| earlier.fetch(client)).await?
+        {
+            return Ok(memo.lock().take(query));
+        }
+        self.inputs.lock().has_missed_memo = true;
+        Ok(None)
     }
 }
 
-/// After a failure the memo is empty. The check of the basis still protects the command.
-async fn fetch_memo(client: &Client, key: &IdempotencyKey) -> Mutex<ReadMemo> {
-    let found = client.ask_query(ReadMemo::lookup(key), ReadLevel::Linearizable).await;
-    Mutex::new(found.map(|read| ReadMemo::from_answer(key, &read.answer)).unwrap_or_default())
+impl EarlierReads {
+    /// A failure fails the query. With the present state, the route could decide otherwise, and its
+    /// sender would lose the first answer.
+    async fn fetch(&self, client: &Client) -> Result<Option<Mutex<ReadMemo>>, ClientError> {
+        let read = client.ask_query(ReadMemo::lookup(&self.key), ReadLevel::Linearizable).await?;
+        let memo = ReadMemo::from_answer(&self.key, &read.answer);
+        Ok((!memo.is_empty()).then(|| Mutex::new(memo)))
+    }
 }

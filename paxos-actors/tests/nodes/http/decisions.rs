@@ -4,37 +4,48 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use actix_web::web::{Path, post};
+use actix_web::HttpRequest;
+use actix_web::body::BoxBody;
+use actix_web::dev::{ServiceRequest, ServiceResponse};
+use actix_web::middleware::{Next, from_fn};
+use actix_web::web::{Path, post, resource};
+use futures_util::FutureExt;
 use paxos_actors::http::{HttpCallerOf, HttpError, Routes};
 use paxos_actors::{Access, AccessContext, Context, StateMachine};
 use paxos_core::IdempotencyKey;
 use serde::{Deserialize, Serialize};
 
 use super::hold_first_version;
+use crate::own_service::fixtures::assert_says;
 use crate::own_service::fixtures::web::answer;
-use crate::support::{Cluster, answered};
+use crate::support::{Cluster, answered, until};
 
 const KEY: &str = "Idempotency-Key: k\r\n";
-const FORBIDDEN_SEAT: u64 = 0;
+/// Stands for a value from elsewhere, which changes between two attempts.
+const CLOSED: &str = "X-Closed";
+pub(super) const FORBIDDEN_SEAT: u64 = 0;
 
 const ROUTES: Routes = Routes {
     add: |config| {
         config.route("/hold/{way}", post().to(hold));
         config.route("/two", post().to(hold_two));
         config.route("/pair", post().to(hold_pair));
+        config.service(resource("/sale/{way}").wrap(from_fn(guard_sale)).post(sell));
     },
     ..Routes::NONE
 };
 
 /// The held seats.
 #[derive(Default, Serialize, Deserialize)]
-struct BoxOffice(BTreeSet<u64>);
+pub(super) struct BoxOffice(BTreeSet<u64>);
 
 #[derive(Serialize, Deserialize)]
-enum OfficeQuery {
+pub(super) enum OfficeQuery {
     Held,
     /// Like `Held`, with a timestamp.
     HeldAt(u64),
+    /// 1 if this seat is held, otherwise 0.
+    IsHeld(u64),
     Price,
 }
 
@@ -57,6 +68,7 @@ impl StateMachine for BoxOffice {
     fn query(&self, query: OfficeQuery) -> u64 {
         match query {
             OfficeQuery::Held | OfficeQuery::HeldAt(_) => self.0.len() as u64,
+            OfficeQuery::IsHeld(seat) => self.0.contains(&seat).into(),
             OfficeQuery::Price => 20,
         }
     }
@@ -130,6 +142,48 @@ async fn hold_pair(
     Ok(format!("{} {}", first.execute(&(1, 0)).await?, second.execute(&(2, 0)).await?))
 }
 
+/// Sends no command once the sale is closed.
+async fn sell(
+    caller: HttpCallerOf<BoxOffice>,
+    way: Path<String>,
+    request: HttpRequest,
+) -> Result<&'static str, HttpError> {
+    let is_closed = request.headers().contains_key(CLOSED);
+    let command = (timestamp(), 0);
+    match way.as_str() {
+        "error" if is_closed => return Err(HttpError::rejected(&"closed")),
+        "success" if is_closed => return Ok("closed"),
+        "busy" if is_closed => return Err(paxos_net::ClientError::Busy.into()),
+        "after-a-denial" => {
+            let denied = caller.execute(&(FORBIDDEN_SEAT, 0)).await.unwrap_err();
+            if is_closed || denied != paxos_net::ClientError::Denied.into() {
+                return Err(denied);
+            }
+        }
+        "impatient" => {
+            caller.execute(&command).now_or_never();
+            return Err(HttpError::rejected(&"too slow"));
+        }
+        "in-the-background" => {
+            actix_rt::spawn(async move { caller.execute(&command).await });
+            return Ok("accepted");
+        }
+        _ => {}
+    }
+    caller.execute(&command).await?;
+    Ok("sold")
+}
+
+async fn guard_sale(
+    request: ServiceRequest,
+    next: Next<BoxBody>,
+) -> actix_web::Result<ServiceResponse> {
+    if request.path() == "/sale/guarded" && request.headers().contains_key(CLOSED) {
+        return Err(HttpError::rejected(&"closed").into());
+    }
+    next.call(request).await
+}
+
 /// Runs a command as a node of release 0.3.0 does for `POST /hold/counted`.
 async fn hold_as_old_node(cluster: &Cluster) -> bool {
     let key = IdempotencyKey::new("k", b"POST /hold/counted ");
@@ -196,6 +250,60 @@ async fn only_an_attempt_that_has_run_its_command_leaves_its_reads() {
     assert_answer(server, "POST /hold/second", KEY, "seat 2: true").await;
     assert_answer(server, "POST /hold/second", "", "sold out").await;
     assert_answer(server, "POST /hold/second", KEY, "seat 2: true").await;
+    cluster.stop_all().await;
+}
+
+#[actix_rt::test]
+async fn a_repeat_without_a_command_does_not_deny_the_first_one() {
+    let mut cluster = Cluster::init::<BoxOffice>(1);
+    let server = cluster.serve::<BoxOffice>(1, ROUTES).await;
+    let ways = [("error", 409), ("success", 200), ("guarded", 409), ("after-a-denial", 403)];
+    for (way, refusal) in ways {
+        let request = format!("POST /sale/{way}");
+        let key = format!("Idempotency-Key: {way}\r\n");
+        let closed = format!("{key}{CLOSED}: 1\r\n");
+        answer(refusal, server, &request, &closed).await;
+        assert_answer(server, &request, &key, "sold").await;
+        assert_says(answer(422, server, &request, &closed).await, &["repeat_differs"]);
+        // The effect belongs to another request.
+        answer(409, server, "POST /sale/error?other", &closed).await;
+    }
+    assert_eq!(cluster.query::<BoxOffice>(1, OfficeQuery::Held).await, ways.len() as u64);
+    cluster.stop_all().await;
+}
+
+#[actix_rt::test]
+async fn a_node_says_so_if_it_cannot_tell_the_outcome_of_a_keyed_request() {
+    let mut cluster = Cluster::init::<BoxOffice>(1);
+    let server = cluster.serve::<BoxOffice>(1, ROUTES).await;
+    assert_answer(server, "POST /sale/busy", KEY, "sold").await;
+    let closed = format!("{KEY}{CLOSED}: 1\r\n");
+    assert_says(answer(429, server, "POST /sale/busy", &closed).await, &["outcome_unknown"]);
+    let foreign = format!("{KEY}Origin: http://other.example\r\n");
+    assert_says(answer(403, server, "POST /sale/busy", &foreign).await, &["outcome_unknown"]);
+    answer(504, server, "POST /sale/impatient", "Idempotency-Key: i\r\n").await;
+    cluster.stop_all().await;
+}
+
+#[actix_rt::test]
+async fn a_route_may_answer_before_it_sends_its_command() {
+    let mut cluster = Cluster::init::<BoxOffice>(1);
+    let server = cluster.serve::<BoxOffice>(1, ROUTES).await;
+    let is_sold = async || cluster.query::<BoxOffice>(1, OfficeQuery::Held).await == 1;
+    assert!(!is_sold().await);
+    assert_answer(server, "POST /sale/in-the-background", KEY, "accepted").await;
+    until("the command has run", is_sold).await;
+    assert_answer(server, "POST /sale/in-the-background", KEY, "accepted").await;
+    cluster.stop_all().await;
+}
+
+#[actix_rt::test]
+async fn a_repeat_without_a_command_finds_the_key_of_the_first_version() {
+    let mut cluster = Cluster::init::<BoxOffice>(1);
+    hold_first_version(&cluster);
+    let server = cluster.serve::<BoxOffice>(1, ROUTES).await;
+    assert_answer(server, "POST /sale/error?_=1", KEY, "sold").await;
+    answer(422, server, "POST /sale/error?_=1", &format!("{KEY}{CLOSED}: 1\r\n")).await;
     cluster.stop_all().await;
 }
 

@@ -8,9 +8,16 @@ use crate::base::version::FrameworkVersion;
 use crate::encoding::Encoding;
 use crate::extension::key_limits::{KeyLimits, KeyUsage};
 use crate::protocol::value::Batch;
-use crate::service::read_memo::memo_in;
+use crate::service::command_basis::CommandBasis;
+use crate::service::key_use::KeyUse;
+use crate::service::read_memo::{ReadMemo, memo_in};
 use crate::service::rejection::Rejection;
 use crate::service::state_machine::{Context, StateMachine};
+
+/// Whether a query is one about an idempotency key, which only the replica can answer.
+pub fn is_key_lookup(query: &[u8]) -> bool {
+    ReadMemo::key_in_lookup(query).is_some() || KeyUse::key_in_lookup(query).is_some()
+}
 
 impl<S: StateMachine> Replica<S> {
     /// The limits on idempotency keys that the applied slots have set.
@@ -21,6 +28,16 @@ impl<S: StateMachine> Replica<S> {
     /// How full the table of idempotency keys is. This visits every identity that has keys.
     pub fn key_usage(&self) -> KeyUsage {
         self.keys.usage()
+    }
+
+    /// The answer, if the query is a [lookup](is_key_lookup). No rule for access applies, because
+    /// an identity learns only what its own requests have read and done.
+    pub(super) fn answer_key_lookup(&self, identity: &str, query: &[u8]) -> Option<Bytes> {
+        if let Some(key) = ReadMemo::key_in_lookup(query) {
+            let memo = self.keys.memo(identity, &key).unwrap_or_default();
+            return Some(Bytes::copy_from_slice(memo));
+        }
+        Some(self.use_of(identity, &KeyUse::key_in_lookup(query)?).to_answer())
     }
 
     /// Deletes the keys that expire with this batch.
@@ -78,6 +95,23 @@ impl<S: StateMachine> Replica<S> {
         reply
     }
 
+    fn use_of(&self, identity: &str, key: &IdempotencyKey) -> KeyUse {
+        let find = |key: &IdempotencyKey| match self.keyed_replies.stored(identity, key) {
+            Ok(None) => self.keys.find(identity, key),
+            found => found,
+        };
+        // The table finds a key with a basis by any other basis.
+        match find(key).or_else(|_| find(&CommandBasis::default().attach_to(key))) {
+            Ok(Some(reply)) => {
+                let memo = self.keys.memo(identity, key).unwrap_or_default();
+                KeyUse::of_reply(&reply, !ReadMemo::from_answer(key, memo).is_empty())
+            }
+            Err(Rejection::KeyReused) => KeyUse::OtherRequest,
+            // The table is full, or the key is invalid.
+            Ok(None) | Err(_) => KeyUse::Unused,
+        }
+    }
+
     /// Keys from before the switch stay in their table until they expire.
     fn reply_to(&self, identity: &str, key: &IdempotencyKey) -> Result<Option<Bytes>, Rejection> {
         if !self.is_extended() {
@@ -107,8 +141,7 @@ mod tests {
     use crate::protocol::local::ReadLevel;
     use crate::protocol::value::Proposal;
     use crate::service::batch::{Commands, Entry, Operation, encode};
-    use crate::service::command_basis::CommandBasis;
-    use crate::service::read_memo::{ReadMemo, RecordedRead, detach_memos};
+    use crate::service::read_memo::{RecordedRead, detach_memos};
     use crate::service::replica::Outcome;
 
     #[derive(Default, Serialize, Deserialize)]

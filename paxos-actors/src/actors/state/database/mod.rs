@@ -18,7 +18,7 @@ use std::sync::Arc;
 
 use actix::Recipient;
 use paxos_core::encoding::marks;
-use paxos_core::internal::ReadMemo;
+use paxos_core::internal::is_key_lookup;
 use paxos_core::{Slot, SnapshotSchedule, Time};
 
 use self::commits::Committer;
@@ -116,9 +116,9 @@ impl StateStore for DatabaseStore {
         for group in groups {
             let mut known = BTreeMap::new();
             for (index, (identity, query)) in group.queries.iter().enumerate() {
-                if ReadMemo::key_in_lookup(query).is_some() {
-                    let memo = replica.query_for(identity, now, query).unwrap_or_default();
-                    known.insert(index, memo);
+                if is_key_lookup(query) {
+                    let answer = replica.query_for(identity, now, query).unwrap_or_default();
+                    known.insert(index, answer);
                 } else if !state.reader.has_rule && replica.denies_query(identity, query) {
                     known.insert(index, marks::denial().into());
                 }
