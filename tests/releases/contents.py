@@ -86,6 +86,8 @@ def write(cluster: Deployment, name: str) -> list[str]:
         lines += write_with_keys(cluster, name)
     if cluster.program.name == "chat" and cluster.is_since("0.3.0"):
         lines += write_private_rooms(cluster, name)
+    if cluster.program.name == "sql" and cluster.is_since("0.4.0"):
+        lines += write_computed_rows(cluster, name)
     return lines
 
 
@@ -321,6 +323,16 @@ def write_rows(cluster: Deployment, name: str) -> list[str]:
         # The number of the deleted row is not used again.
         statement("command", f"INSERT INTO {name} (value) VALUES (1) RETURNING id"),
     ]
+
+
+def write_computed_rows(cluster: Deployment, name: str) -> list[str]:
+    """Uses a parameter by name and mathematical functions, in a script with a transaction."""
+    table = f"{name}_computed"
+    create = f"BEGIN; CREATE TABLE {table} (root, sine, logarithm); COMMIT"
+    insert = f"INSERT INTO {table} VALUES (sqrt(:x), sin(:x), ln(:x))"
+    cluster.run(f"{statement('command', create)} {PATIENT}")
+    cluster.run(f"command {as_word({'sql': insert, 'named': {'x': 2}})} {PATIENT}")
+    return [statement("query", f"SELECT * FROM {table}")]
 
 
 def write_keyed_rows(cluster: Deployment, name: str) -> list[str]:

@@ -13,7 +13,8 @@ from rolling import NODES, await_health, await_new_framework
 
 RETRIED = "panic-retried"
 DROPPED = "panic-dropped"
-# The exit codes and texts of two errors. Before 0.3.0, every reply means that the command ran.
+# The exit codes and texts of three errors. Before 0.3.0, every reply means that the command ran.
+DROPPED_BY_CLUSTER = (1, "has dropped it")
 REFUSED_BY_SERVICE = (1, "It had no effect")
 INVALID_KEY = (64, "an idempotency key must have")
 
@@ -42,9 +43,9 @@ def survive_drops(old: Path, new: Path, folder: Path) -> None:
         use_old_program(cluster, new, "after", [new, old] if cluster.is_since("0.2.0") else [new])
 
 
-def failing_program(new: Path, script: Path, counter: str) -> Path:
-    """Creates a program for nodes that panic at this counter."""
-    program = new.with_name(FAILING_COUNTER)
+def failing_program(app: Path, script: Path, counter: str) -> Path:
+    """Creates a program of the same release as `app`, for nodes that panic at this counter."""
+    program = app.with_name(FAILING_COUNTER)
     require(program.is_file(), f"there is no program {program}")
     line = f'STORE=memory FAILS={counter} exec {shlex.quote(str(program))} "$@"'
     script.write_text(f"#!/bin/sh\nulimit -c 0\n{line}\n")
@@ -81,7 +82,12 @@ def require_no_effect(cluster: Deployment, call: subprocess.Popen[bytes]) -> Non
     """The client prints an error for which its `certainly_not_applied` is true."""
     code = call.wait(TIMEOUT)
     text = cluster.log("call")
-    expected_code, phrase = REFUSED_BY_SERVICE if cluster.is_since("0.3.0") else INVALID_KEY
+    if cluster.is_since("0.4.0"):
+        expected_code, phrase = DROPPED_BY_CLUSTER
+    elif cluster.is_since("0.3.0"):
+        expected_code, phrase = REFUSED_BY_SERVICE
+    else:
+        expected_code, phrase = INVALID_KEY
     require(code == expected_code and phrase in text, f"a dropped command gets {code}: {text}")
     require(cluster.run(f"get {DROPPED} {PATIENT}") == "0", "the dropped command has an effect")
 
@@ -95,17 +101,19 @@ def copy_after(follower: Follower, counter: str) -> Path:
 
 
 def restore_across_drop(cluster: Deployment, follower: Follower, new: Path) -> None:
-    """The old follower stores the verdict, but its release cannot obey it.
+    """The old follower stores the verdict, but a release before 0.4.0 cannot obey it.
 
     Neither `counter` fails at the command, so a restore that ran it would show its effect.
     """
     copy = copy_after(follower, "verdict")
     follower.stop()
-    require_restores(cluster, copy, "verdict", [new])
-    refusal = cluster.attempt(f"restore {copy.name} --nodes ADDRESS --dir refused")
-    stops = refusal.returncode and "cannot apply" in refusal.stderr
-    require(stops, f"the old program restores across a drop: {refusal.stderr}")
-    print(f"  the old `restore` stops at the verdict: {refusal.stderr.strip()}")
+    restorers = [new, cluster.program] if cluster.is_since("0.4.0") else [new]
+    require_restores(cluster, copy, "verdict", restorers)
+    if not cluster.is_since("0.4.0"):
+        refusal = cluster.attempt(f"restore {copy.name} --nodes ADDRESS --dir refused")
+        stops = refusal.returncode and "cannot apply" in refusal.stderr
+        require(stops, f"the old program restores across a drop: {refusal.stderr}")
+        print(f"  the old `restore` stops at the verdict: {refusal.stderr.strip()}")
     add_base(cluster)
     for program in (new, cluster.program):
         ranges = cluster.json(f"backup --verify {FOLDER}", program)["ranges"]

@@ -12,8 +12,9 @@ APPS = ("counter", "lock", "chat", "disk_kv", "sql")
 MISSING = {"24bdc03": ("disk_kv", "sql"), "056cc99": ("disk_kv", "sql"), "494ae4f": ("sql",)}
 # Stands for this tree in the place of a commit.
 TREE = "new"
-# A test program of this tree, with commands that fail.
+# A test program with commands that fail, and the releases in which none did.
 FAILING_COUNTER = "disk-counter"
+WITHOUT_DROPS = ("24bdc03", "056cc99", "494ae4f", "56dd466")
 
 
 def apps(commit: str) -> list[str]:
@@ -21,7 +22,7 @@ def apps(commit: str) -> list[str]:
 
 
 def names(commit: str) -> list[str]:
-    return [*apps(commit), "leadership", *([FAILING_COUNTER] if commit == TREE else [])]
+    return [*apps(commit), "leadership", *([] if commit in WITHOUT_DROPS else [FAILING_COUNTER])]
 
 
 def folder_of(commit: str, prebuilt: Path | None) -> Path:

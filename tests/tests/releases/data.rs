@@ -4,7 +4,7 @@ use std::fs;
 
 use lock::{Command, LockService, LockServiceError, LockSession};
 use paxos_actors::log::Snapshots;
-use paxos_core::{FrameworkVersion, Life, Replica, SessionId, StateMachine};
+use paxos_core::{Life, Replica, SessionId, StateMachine};
 use paxos_net::Client;
 use paxos_tests::processes::binary::APPS;
 use paxos_tests::processes::cluster::copy;
@@ -16,7 +16,9 @@ use crate::answers::{
     assert_same_values_with_new_tokens,
 };
 use crate::sample_cluster::SampleCluster;
-use crate::samples::{BEFORE_0_2, FIRST, releases, releases_since_0_2, releases_since_0_3, sample};
+use crate::samples::{
+    FIRST, NEWEST, is_earlier, releases, releases_since_0_2, releases_since_0_3, sample,
+};
 
 #[test]
 fn a_migrated_read_replica_leads_only_if_its_settings_allow_it() {
@@ -32,13 +34,13 @@ fn a_migrated_read_replica_leads_only_if_its_settings_allow_it() {
 
 #[test]
 fn counters_and_request_ids_are_kept() {
-    releases_since_0_2().for_each(assert_counters_are_kept);
+    assert_counters_are_kept(NEWEST);
 }
 
 #[test]
 #[ignore = "slow: .ci/run 'slow tests'"]
-fn counters_and_request_ids_from_before_0_2_are_kept() {
-    BEFORE_0_2.into_iter().for_each(assert_counters_are_kept);
+fn counters_and_request_ids_of_earlier_releases_are_kept() {
+    releases().filter(is_earlier).for_each(assert_counters_are_kept);
 }
 
 fn assert_counters_are_kept(release: &str) {
@@ -96,48 +98,83 @@ fn databases_and_their_backups_are_kept() {
 
 #[test]
 fn sql_databases_and_their_backups_are_kept() {
-    for release in releases_since_0_3() {
-        let cluster = assert_opens(release, "sql", "select SELECT*FROM[entries]");
-        assert_same_fields(&cluster, &sample(release, "sql/reports.jsonl"));
-        let cluster = SampleCluster::restore(release, "sql");
-        assert_same_values(&cluster, &sample(release, "sql/restored.jsonl"));
-    }
+    assert_sql_is_kept(NEWEST);
+}
+
+#[test]
+#[ignore = "slow: .ci/run 'slow tests'"]
+fn sql_databases_and_backups_of_earlier_releases_are_kept() {
+    releases_since_0_3().filter(is_earlier).for_each(assert_sql_is_kept);
+}
+
+fn assert_sql_is_kept(release: &str) {
+    let cluster = assert_opens(release, "sql", "select SELECT*FROM[entries]");
+    assert_same_fields(&cluster, &sample(release, "sql/reports.jsonl"));
+    let cluster = SampleCluster::restore(release, "sql");
+    assert_same_values(&cluster, &sample(release, "sql/restored.jsonl"));
 }
 
 #[test]
 fn continuous_backups_are_verified_listed_and_restored() {
-    for release in releases_since_0_3() {
-        for app in ["chat", "sql"] {
-            let recorded = sample(release, app);
-            let offline = SampleCluster::empty(app);
-            copy(recorded.join("followed"), offline.path("followed"));
-            assert_same_values(&offline, &recorded.join("followed.jsonl"));
-            let cluster = SampleCluster::restore_from(app, &offline.path("followed"));
-            assert_same_values(&cluster, &recorded.join("restored.jsonl"));
-        }
+    assert_continuous_backups_are_kept(NEWEST);
+}
+
+#[test]
+#[ignore = "slow: .ci/run 'slow tests'"]
+fn continuous_backups_of_earlier_releases_are_verified_listed_and_restored() {
+    releases_since_0_3().filter(is_earlier).for_each(assert_continuous_backups_are_kept);
+}
+
+fn assert_continuous_backups_are_kept(release: &str) {
+    for app in ["chat", "sql"] {
+        let recorded = sample(release, app);
+        let offline = SampleCluster::empty(app);
+        copy(recorded.join("followed"), offline.path("followed"));
+        assert_same_values(&offline, &recorded.join("followed.jsonl"));
+        let cluster = SampleCluster::restore_from(app, &offline.path("followed"));
+        assert_same_values(&cluster, &recorded.join("restored.jsonl"));
     }
 }
 
+/// This is the oldest such sample, so its cluster also has to switch to the newest framework.
 #[test]
 fn a_restored_cluster_keeps_its_first_number() {
-    for release in releases_since_0_2() {
-        let mut cluster = SampleCluster::open(release, "chat/restored");
-        restart_from_new_snapshots(&mut cluster);
-        assert_same_values(&cluster, &sample(release, "chat/restored/contents.jsonl"));
-        await_health(&cluster);
-    }
+    assert_first_number_is_kept("494ae4f");
 }
 
 #[test]
+#[ignore = "slow: .ci/run 'slow tests'"]
+fn restored_clusters_of_later_releases_keep_their_first_numbers() {
+    releases_since_0_3().for_each(assert_first_number_is_kept);
+}
+
+fn assert_first_number_is_kept(release: &str) {
+    let mut cluster = SampleCluster::open(release, "chat/restored");
+    cluster.restart_from_new_snapshots();
+    assert_same_values(&cluster, &sample(release, "chat/restored/contents.jsonl"));
+    cluster.await_health();
+}
+
+/// A restore converts the backups of the first release.
+#[test]
 fn backups_are_restored() {
-    for release in releases() {
-        for app in APPS {
-            let cluster = SampleCluster::restore(release, app);
-            let file = sample(release, app).join("restored.jsonl");
-            match app {
-                "lock" => assert_same_values_with_new_tokens(&cluster, &file),
-                _ => assert_same_values(&cluster, &file),
-            }
+    [NEWEST, FIRST].into_iter().for_each(assert_backups_are_restored);
+}
+
+#[test]
+#[ignore = "slow: .ci/run 'slow tests'"]
+fn backups_of_the_other_releases_are_restored() {
+    let others = releases().filter(|release| ![NEWEST, FIRST].contains(release));
+    others.for_each(assert_backups_are_restored);
+}
+
+fn assert_backups_are_restored(release: &str) {
+    for app in APPS {
+        let cluster = SampleCluster::restore(release, app);
+        let file = sample(release, app).join("restored.jsonl");
+        match app {
+            "lock" => assert_same_values_with_new_tokens(&cluster, &file),
+            _ => assert_same_values(&cluster, &file),
         }
     }
 }
@@ -171,7 +208,7 @@ fn assert_opens(release: &str, app: &'static str, listing: &str) -> SampleCluste
     let contents = sample(release, app).join("contents.jsonl");
     assert_same_values(&cluster, &contents);
     let listed = list_at_every_replica(&cluster, listing);
-    restart_from_new_snapshots(&mut cluster);
+    cluster.restart_from_new_snapshots();
     assert_same_replies_and_settings(&cluster, &contents);
     assert_eq!(list_at_every_replica(&cluster, listing), listed, "{release}");
     let roles = "1 voter, 2 voter, 4 witness, 5 read-replica, 6 voter, 7 read-replica";
@@ -181,21 +218,8 @@ fn assert_opens(release: &str, app: &'static str, listing: &str) -> SampleCluste
     until("all nodes report their roles", || {
         (roles_in(&cluster, "status", "nodes") == roles).then_some(())
     });
-    await_health(&cluster);
+    cluster.await_health();
     cluster
-}
-
-/// The snapshots have the layout of this tree, because the cluster switches first.
-fn restart_from_new_snapshots(cluster: &mut SampleCluster) {
-    until("all nodes use the newest version of the framework", || {
-        let status: Value = serde_json::from_str(&cluster.run("status -o json").stdout).ok()?;
-        let format = FrameworkVersion::LATEST.data_format();
-        let mut nodes = status["nodes"].as_array().unwrap().iter();
-        nodes.all(|node| node["versions"]["data_format"] == format).then_some(())
-    });
-    cluster.run("snapshot now --identity admin --timeout 60s").assert_ok();
-    await_health(cluster);
-    cluster.restart();
 }
 
 fn list_at_every_replica(cluster: &SampleCluster, listing: &str) -> String {
@@ -205,12 +229,6 @@ fn list_at_every_replica(cluster: &SampleCluster, listing: &str) -> String {
     });
     assert!(others.iter().all(|other| *other == first), "{first:?}, {others:?}");
     first
-}
-
-fn await_health(cluster: &SampleCluster) {
-    until("all nodes are up and have no alarms", || {
-        (cluster.run("status --check").code == Some(0)).then_some(())
-    });
 }
 
 fn roles_in(cluster: &SampleCluster, command: &str, field: &str) -> String {

@@ -7,6 +7,11 @@ mod answers;
 mod cluster_files;
 mod command_lines;
 mod data;
+mod drops;
+#[path = "../processes/http_client.rs"]
+#[expect(dead_code, reason = "these tests only send requests")]
+mod http_client;
+mod memos;
 mod messages;
 mod migration;
 mod sample_cluster;

@@ -7,13 +7,16 @@ use std::sync::LazyLock;
 
 use paxos_actors::ClusterFile;
 use paxos_app::ports::free_addresses;
+use paxos_core::FrameworkVersion;
 use paxos_net::{Authority, ClientConfig, Credentials};
 use paxos_tests::processes::binary::program;
 use paxos_tests::processes::cluster::path_text;
+use paxos_tests::processes::failing::program_with;
 use paxos_tests::processes::output::run_command;
 use paxos_tests::processes::process::app_command;
 use paxos_tests::processes::wait::TIMEOUT;
-use paxos_tests::processes::{CommandOutput, Process};
+use paxos_tests::processes::{CommandOutput, Process, Supervisor, until};
+use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::samples::{FIRST, sample};
@@ -28,7 +31,14 @@ pub struct SampleCluster {
 impl SampleCluster {
     /// Starts the recorded data directories, with free addresses and new certificates.
     pub fn open(release: &str, folder: &'static str) -> Self {
-        let mut cluster = Self::unpack(release, folder);
+        let mut cluster = Self::prepare(release, folder);
+        cluster.restart();
+        cluster
+    }
+
+    /// Like [`open`](Self::open), but starts no node.
+    pub fn prepare(release: &str, folder: &'static str) -> Self {
+        let cluster = Self::unpack(release, folder);
         let file = cluster.file();
         Authority::create(file.cluster).unwrap().save(&cluster.path("ca")).unwrap();
         cluster.run("certs new client client").assert_ok();
@@ -40,7 +50,6 @@ impl SampleCluster {
                 cluster.migrate(node.0);
             }
         }
-        cluster.restart();
         cluster
     }
 
@@ -76,12 +85,47 @@ impl SampleCluster {
     pub fn restart(&mut self) {
         self.processes.clear();
         for node in self.file().nodes.keys() {
-            let serve = self.command(&format!("serve --node {} --until-stdin-closes", node.0));
-            self.processes.push(Process::start(serve));
+            self.processes.push(Process::start(self.serve_command(node.0)));
         }
         for process in &mut self.processes {
             process.wait_for_line(" ready ");
         }
+    }
+
+    /// The snapshots have the layout of this tree, because the cluster switches first.
+    pub fn restart_from_new_snapshots(&mut self) {
+        until("all nodes use the newest version of the framework", || {
+            let status: Value = serde_json::from_str(&self.run("status -o json").stdout).ok()?;
+            let format = FrameworkVersion::LATEST.data_format();
+            let mut nodes = status["nodes"].as_array().unwrap().iter();
+            nodes.all(|node| node["versions"]["data_format"] == format).then_some(())
+        });
+        self.run("snapshot now --identity admin --timeout 60s").assert_ok();
+        self.await_health();
+        self.restart();
+    }
+
+    pub fn await_health(&self) {
+        until("all nodes are up and have no alarms", || {
+            (self.run("status --check").code == Some(0)).then_some(())
+        });
+    }
+
+    /// Starts a node of `disk-counter` with these failures, and again whenever it ends.
+    pub fn supervise(&self, node: u64, failures: &str) -> Supervisor {
+        let mut serve = self.serve_command(node);
+        serve.env("FAILS", failures);
+        Supervisor::start(serve)
+    }
+
+    /// Lets a node serve HTTP from its next start on, and returns the address.
+    pub fn enable_http(&self, node: u64) -> String {
+        let address = free_address();
+        let path = self.path("cluster.toml");
+        let id = format!("\nid = {node}\n");
+        let text = fs::read_to_string(&path).unwrap();
+        fs::write(path, text.replace(&id, &format!("{id}http = \"{address}\"\n"))).unwrap();
+        address
     }
 
     /// Replaces the recorded addresses in the membership by those in the cluster file.
@@ -114,6 +158,10 @@ impl SampleCluster {
         }
     }
 
+    fn serve_command(&self, node: u64) -> Command {
+        self.command(&format!("serve --node {node} --until-stdin-closes"))
+    }
+
     fn command(&self, line: &str) -> Command {
         let word = |word: &str| if word == "ADDRESS" { free_address() } else { word.to_owned() };
         let mut command = program_command(self.app, line.split(' ').map(word));
@@ -135,9 +183,12 @@ pub fn program_command(name: &str, arguments: impl Iterator<Item = String>) -> C
     static LEADERSHIP: LazyLock<PathBuf> = LazyLock::new(|| program("leadership"));
     let app = match name {
         "leadership" => path_text(&LEADERSHIP),
+        "disk-counter" => program_with("memory"),
         app => app,
     };
-    app_command(app, arguments)
+    let mut command = app_command(app, arguments);
+    command.env_remove("STORE").env_remove("FAILS");
+    command
 }
 
 fn free_address() -> String {

@@ -9,7 +9,10 @@ use ring::digest::{SHA256, digest};
 pub const FIRST: &str = "24bdc03";
 
 /// The releases that had no `disk_kv`, and whose restored clusters had no numbers of their own.
-pub const BEFORE_0_2: [&str; 2] = [FIRST, "056cc99"];
+const BEFORE_0_2: [&str; 2] = [FIRST, "056cc99"];
+
+/// `cargo test` opens the samples of this release, and `.ci/run` also those of the earlier ones.
+pub const NEWEST: &str = RELEASES[RELEASES.len() - 1].0;
 
 /// Each release, and the checksum of its file `SHA256SUMS`.
 const RELEASES: &[(&str, &str)] = &[
@@ -17,6 +20,7 @@ const RELEASES: &[(&str, &str)] = &[
     ("056cc99", "99f18b0e428b76a1e77b96b2536367432162db1c62fa5070adddf905f9ce5a3b"),
     ("494ae4f", "13eb26074a565bfec909dd9dabde3449c7b97cc99eac8bb161c16afae4f41eab"),
     ("56dd466", "2c31733c6c2f106532736808bff397c4657f74613ce59309a8f2147d3368f548"),
+    ("0b0c33a", "5c7903d3dda9dbfd34ca83ebc3ad4a05ae5314662630079f5f14d30c3ef1177f"),
 ];
 
 /// The newest release comes first: its failures are the easiest to explain.
@@ -30,6 +34,14 @@ pub fn releases_since_0_2() -> impl Iterator<Item = &'static str> {
 
 pub fn releases_since_0_3() -> impl Iterator<Item = &'static str> {
     releases_since_0_2().filter(|release| *release != "494ae4f")
+}
+
+pub fn releases_since_0_4() -> impl Iterator<Item = &'static str> {
+    releases_since_0_3().filter(|release| *release != "56dd466")
+}
+
+pub fn is_earlier(release: &&str) -> bool {
+    *release != NEWEST
 }
 
 pub fn sample(release: &str, name: &str) -> PathBuf {

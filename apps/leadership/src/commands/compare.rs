@@ -114,7 +114,7 @@ mod tests {
         output.write_csv("cells.csv", table::cell_lines(&summary::summaries(&cells))).unwrap();
         for name in ["runs.csv", "cells.csv"] {
             let text = fs::read_to_string(folder.path().join(name)).unwrap();
-            for release in ["056cc99", "494ae4f", "56dd466"] {
+            for release in ["056cc99", "494ae4f", "56dd466", "0b0c33a"] {
                 assert!(text.starts_with(sample(release, name).trim_end()), "columns have moved");
             }
             let columns: Vec<_> = text.lines().next().unwrap().split(',').collect();
@@ -122,7 +122,7 @@ mod tests {
                 assert!(columns.contains(&column), "{name} lacks {column}");
             }
         }
-        for release in ["24bdc03", "056cc99", "494ae4f", "56dd466"] {
+        for release in ["24bdc03", "056cc99", "494ae4f", "56dd466", "0b0c33a"] {
             assert!(sample(release, "files.txt").lines().all(|name| FILES.contains(&name)));
         }
     }

@@ -3,13 +3,15 @@
 //! The variable `STORE` chooses the store: `keys`, `sqlite`, `memory`, or else redb. Without it,
 //! the name of a link to the program does. The ready stores also restore the backups of `counter`.
 //! The variable `FAILS` lets commands fail: see [`paxos_test_stores::failures`].
+//! In memory, the nodes also serve `POST /double`, whose idempotency keys get memos.
 
 use std::env;
 use std::process::ExitCode;
 
-use counter::{Answer, CounterService, Query};
+use counter::{Answer, Command, CounterService, Query};
 use paxos_actors::OnDisk;
 use paxos_actors::StateMachine;
+use paxos_actors::http::{HttpCallerOf, HttpError, JsonBody, Method, web};
 use paxos_app::Program;
 use paxos_kv::KvStore;
 use paxos_sqlite::{SqlStore, params};
@@ -25,7 +27,9 @@ fn main() -> ExitCode {
     let faults = DatabaseFaults { commits_apart, ..DatabaseFaults::default() };
     let store = env::var("STORE").ok().or(env::args().next()).unwrap_or_default();
     match store.rsplit('/').next() {
-        Some("memory") => Program::<MemoryCounters>::new().run(),
+        Some("memory") => {
+            Program::<MemoryCounters>::new().route(Method::POST, "/double", double).run()
+        }
         Some("keys") => Program::<OnKeys>::new()
             .convert_from(|old: CounterService, store| {
                 store.fill(counters_of(&old), |keys, (name, value)| keys.put_as(name, &value))
@@ -44,6 +48,24 @@ fn main() -> ExitCode {
             .node(move |node| node.database(faults.clone()))
             .run(),
     }
+}
+
+/// Reads and doubles one counter after the other, and answers with the values that it has read.
+/// The samples in `tests/releases` have its queries and commands, so these must not change.
+async fn double(
+    caller: HttpCallerOf<MemoryCounters>,
+    names: JsonBody<Vec<String>>,
+) -> Result<web::Json<Vec<u64>>, HttpError> {
+    let mut values = Vec::new();
+    for name in names.0 {
+        let Answer::Value(value) = caller.query(&Query::Get { name: name.clone() }).await? else {
+            return Err(HttpError::invalid("the answer does not match the query"));
+        };
+        let reply = caller.execute(&Command::Incr { name, by: value }).await?;
+        reply.map_err(|error| HttpError::rejected(&error))?;
+        values.push(value);
+    }
+    Ok(web::Json(values))
 }
 
 fn counters_of(service: &CounterService) -> Vec<(String, u64)> {
