@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 
-use paxos_tests::processes::until;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
@@ -94,10 +93,7 @@ fn read(file: &Path) -> Vec<Recorded> {
 fn repeat(cluster: &SampleCluster, Recorded { line, code, .. }: &Recorded) -> Value {
     // With the default of 10 s, a lock could expire before the test lists the locks again.
     let ttl = if line.starts_with("acquire") { " --ttl 24h" } else { "" };
-    // On a busy machine, a leadership transfer may ask for another attempt.
-    let output = until(line, || {
-        Some(cluster.run(&format!("-o json {line}{ttl}"))).filter(|output| output.code != Some(75))
-    });
+    let output = cluster.run_with_retries(&format!("-o json {line}{ttl}"));
     assert_eq!(output.code, Some(*code), "{line}: {output:?}");
     output.stdout.lines().map(|line| serde_json::from_str::<Value>(line).unwrap()).collect()
 }

@@ -100,7 +100,7 @@ impl SampleCluster {
             let mut nodes = status["nodes"].as_array().unwrap().iter();
             nodes.all(|node| node["versions"]["data_format"] == format).then_some(())
         });
-        self.run("snapshot now --identity admin --timeout 60s").assert_ok();
+        self.run_with_retries("snapshot now --identity admin --timeout 60s").assert_ok();
         self.await_health();
         self.restart();
     }
@@ -139,6 +139,12 @@ impl SampleCluster {
     /// Runs a command. The word `ADDRESS` becomes a free address.
     pub fn run(&self, line: &str) -> CommandOutput {
         run_command(self.command(line))
+    }
+
+    /// Repeats a command while it asks for another attempt. On a busy machine, a leadership
+    /// transfer or a snapshot of all nodes may do so.
+    pub fn run_with_retries(&self, line: &str) -> CommandOutput {
+        until(line, || Some(self.run(line)).filter(|output| output.code != Some(75)))
     }
 
     pub fn client_config(&self, identity: &str) -> ClientConfig {
