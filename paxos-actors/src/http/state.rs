@@ -8,6 +8,7 @@ use actix_web::{HttpMessage, HttpRequest};
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use paxos_core::{ClusterId, NodeId};
+use paxos_net::internal::measured_timeout;
 use paxos_net::protocol::NodeReport;
 use paxos_net::{Client, HealthFinding, NodeDetails, Severity};
 use tokio::sync::{Semaphore, watch};
@@ -31,6 +32,9 @@ const UPKEEP_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The node counts as cut off after this many consecutive rounds in which it is not ready.
 const CUT_OFF_ROUNDS: u64 = 3;
+
+/// With such writes to the log, the time limit of requests follows the pace of the node.
+const SLOW_WRITE: Duration = Duration::from_millis(250);
 
 /// Maximum number of identities that keep their sessions between requests.
 const IDENTITIES_MAX: usize = 1024;
@@ -125,7 +129,7 @@ impl ServerState {
     }
 }
 
-/// Maintains the token and [`ServerState::cut_off`] until the server is dropped.
+/// Maintains the token, the time limit and [`ServerState::cut_off`] until the server is dropped.
 pub(super) async fn run_upkeep(server: Weak<ServerState>) {
     let mut failed_rounds = 0;
     loop {
@@ -134,6 +138,10 @@ pub(super) async fn run_upkeep(server: Weak<ServerState>) {
         if server.access.needs_credentials {
             let server = server.clone();
             spawn_blocking(move || server.access.token.reload()).await.ok();
+        }
+        // The clients otherwise learn only from commands that succeed within their present limit.
+        if server.router.gauges.steady_write_time() >= SLOW_WRITE {
+            timeout(HEALTH_TIMEOUT, measured_timeout(&server.client)).await.ok();
         }
         let error = server.probe(Severity::Unready).await.err();
         failed_rounds = if error.is_some() { failed_rounds + 1 } else { 0 };
