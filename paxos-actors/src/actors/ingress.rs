@@ -59,6 +59,7 @@ pub struct Ingress {
     arrivals: Mutex<PeerArrivals>,
     /// The settings that the node reports.
     settings: NetworkDetails,
+    started: Time,
 }
 
 /// What the ingress remembers of the messages and hellos of its peers.
@@ -102,6 +103,7 @@ impl Ingress {
             runs: Mutex::new(runs),
             arrivals: Mutex::default(),
             settings,
+            started: now,
         }
     }
 
@@ -206,6 +208,9 @@ impl Ingress {
         details.network = Some(Box::new(network));
         details.commands = self.router.gauges.command_rate();
         details.keys = status.keys.map(Box::new);
+        let now = self.router.clock.now();
+        details.uptime = Some(now.since(self.started));
+        details.since_hold = self.router.upkeep.held_at().map(|held_at| now.since(held_at));
         health::restrict_to(&caller.identity, &mut details);
         details
     }

@@ -109,7 +109,9 @@ impl UpkeepActor {
 
     fn input(&mut self, input: UpkeepInput) {
         let router = &self.router;
-        let mut readings = Readings::at(router.clock.now(), router.clock.date());
+        let now = router.clock.now();
+        router.upkeep.note_hold(now);
+        let mut readings = Readings::at(now, router.clock.date());
         readings.is_log_full = !router.backpressure.accepts_proposals();
         readings.service_call = router.upkeep.step();
         readings.has_stopped = router.forks.has_stopped();

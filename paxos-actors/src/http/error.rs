@@ -181,6 +181,11 @@ impl From<ClientError> for HttpError {
                 let code = Some("dropped");
                 return HttpError { code, denies_effect: true, ..Self::rejected(&error) };
             }
+            // After status 503, callers and proxies would try the next node.
+            ClientError::Suspected { .. } => {
+                let error = Self::new(StatusCode::INTERNAL_SERVER_ERROR, error.to_string());
+                return HttpError { code: Some("suspected"), ..error };
+            }
             // Status 409 would promise that the request had no effect.
             ClientError::Rejected(Rejection::RepeatDiffers) => {
                 let error = Self::new(StatusCode::UNPROCESSABLE_ENTITY, error.to_string());

@@ -216,7 +216,8 @@ fn common_schemas() -> [(&'static str, Value); 4] {
         "description": "`dropped` if the command has failed on every replica, and had no effect. \
                         `repeat_differs` if an earlier attempt has decided otherwise. \
                         `partly_applied` if a step has failed after a command had an effect. \
-                        `outcome_unknown` if an earlier attempt may have had an effect.",
+                        `outcome_unknown` if an earlier attempt may have had an effect. \
+                        `suspected` if two nodes have died with the query.",
     });
     error["required"] = json!(["v", "error"]);
     let read_fields = json!({

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use actix::{Message, Recipient};
+use parking_lot::Mutex;
 use paxos_core::internal::drop_status;
 use paxos_core::upkeep::{Paths, UpkeepInput, UpkeepStatus};
 use paxos_core::{ExtendedInput, FrameworkVersion, LinkMeasurement, NodeId, Time};
@@ -51,6 +52,8 @@ pub(crate) struct UpkeepHandle {
     steps: AtomicU64,
     /// When the present call has first reported progress; 0 if it has not.
     advancing_since: AtomicU64,
+    /// When the replica has last waited for a verdict in this run.
+    held_at: Mutex<Option<Time>>,
 }
 
 impl UpkeepHandle {
@@ -60,6 +63,7 @@ impl UpkeepHandle {
             status: watch::Sender::new(status),
             steps: AtomicU64::new(0),
             advancing_since: AtomicU64::new(0),
+            held_at: Mutex::default(),
         }
     }
 
@@ -75,6 +79,18 @@ impl UpkeepHandle {
     /// Whether the replica may not run its next slot, because a command may be dropped.
     pub(crate) fn awaits_slot(&self) -> bool {
         drop_status(&self.status()).awaits_slot()
+    }
+
+    /// When the replica has last waited for a verdict in this run.
+    pub(crate) fn held_at(&self) -> Option<Time> {
+        *self.held_at.lock()
+    }
+
+    /// Call it before the status is replaced, so that the end of a wait counts too.
+    pub(crate) fn note_hold(&self, now: Time) {
+        if drop_status(&self.status()).wait.is_some() {
+            *self.held_at.lock() = Some(now);
+        }
     }
 
     /// Whether the replica awaits a slot, or is in a call that does not return.

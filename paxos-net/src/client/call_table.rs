@@ -60,6 +60,8 @@ struct Waiting {
     /// The node has sent no packets for some time.
     silent: bool,
     closed: Option<String>,
+    /// The connection has ended although neither side has closed it.
+    is_broken: bool,
 }
 
 #[derive(Default)]
@@ -192,6 +194,18 @@ impl CallTable {
 
     pub(super) fn is_open(&self) -> bool {
         self.waiting.lock().closed.is_none()
+    }
+
+    /// Whether the node is silent, or the connection has ended without an announcement.
+    pub(super) fn has_vanished(&self) -> bool {
+        let waiting = self.waiting.lock();
+        waiting.is_broken || (waiting.silent && waiting.closed.is_none())
+    }
+
+    /// Like [`Self::close`], for an end that the node has not announced.
+    pub(super) fn break_off(&self, reason: String) {
+        self.waiting.lock().is_broken = true;
+        self.close(reason);
     }
 
     /// The connection has ended, and no waiting call gets a response.

@@ -20,6 +20,7 @@ use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 use super::call_table::SentCall;
 use super::delays::within_moving;
 use super::error::{ClientError, NoResponse};
+use super::losses::Losses;
 use super::window::{Window, is_large};
 use super::wire::{RequestPermit, Wire};
 use super::{Client, rejected, unexpected};
@@ -103,6 +104,7 @@ struct Attempts {
     began: Option<Instant>,
     /// How long the last attempt waited for its response.
     took: Duration,
+    losses: Losses,
 }
 
 impl Attempts {
@@ -240,6 +242,12 @@ impl Client {
                 }
                 Step::NotSent => {}
             }
+            let limit = || self.limit(call, deadline);
+            if let Some(pair) = attempts.losses.open_pair()
+                && let Err(error) = self.inquire(pair, &mut attempts.losses, &limit).await
+            {
+                return Err(FailedCall { doubt: Some(error.to_string()), error });
+            }
             // There is no time for another answer, and a further attempt could only make the
             // outcome more uncertain.
             let deadline = self.limit(call, deadline);
@@ -267,6 +275,7 @@ impl Client {
     }
 
     async fn ask_once(&self, call: &Call, deadline: Instant, attempts: &mut Attempts) -> Step {
+        let entered = Instant::now();
         let wire = match self.inner.nodes.current_wire() {
             Some(wire) => wire,
             // This future is large and rarely needed. Boxing it saves memory in every call.
@@ -281,14 +290,27 @@ impl Client {
             return Step::Refused(ClientError::Busy);
         };
         let wire = permit.wire();
+        // A node that has vanished already must not count as a second death.
+        if !attempts.losses.is_empty()
+            && wire.opened() <= entered
+            && !Box::pin(self.answers_ping(wire, self.limit(call, deadline))).await
+        {
+            return Step::NotSent;
+        }
         let began = Instant::now();
         let left = self.limit(call, deadline).saturating_duration_since(began);
         match attempts.resume(wire).map_or_else(|| self.send(wire, call, left), Ok) {
             Ok(sent) => {
+                attempts.losses.ask_for_receipt(call, wire);
                 self.finish(call, deadline, Attempt { sent, permit, began }, attempts).await
             }
             Err(error) => without_response(wire.welcome().node, call, error),
         }
+    }
+
+    async fn answers_ping(&self, wire: &Wire, deadline: Instant) -> bool {
+        let Ok(mut ping) = self.send(wire, &Call::Ping, time_until(deadline)) else { return false };
+        matches!(timeout_at(deadline, ping.response_unless_silent()).await, Ok(Some(Ok(_))))
     }
 
     /// Waits for the result of an attempt.
@@ -308,9 +330,22 @@ impl Client {
         attempts.took = began.elapsed();
         attempts.round_trip = wire.round_trip();
         match answer {
+            Some(Some(Ok(ClientResponse {
+                response: Response::Unknown { why },
+                leader: Some(lost),
+                ..
+            }))) if matches!(call, Call::Query { .. }) => {
+                attempts.losses.add_relayed(lost, wire, began);
+                self.inner.nodes.avoid(lost);
+                Step::Refused(ClientError::Unavailable(why))
+            }
             Some(Some(Ok(answer))) => self.on_response(node, answer),
-            Some(Some(Err(error))) => without_response(node, call, error),
+            Some(Some(Err(error))) => {
+                attempts.losses.add_direct(call, wire, began);
+                without_response(node, call, error)
+            }
             Some(None) => {
+                attempts.losses.add_direct(call, wire, began);
                 attempts.suspended.push((wire.clone(), sent));
                 no_answer(node, "the node sends no packets".to_owned())
             }

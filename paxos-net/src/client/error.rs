@@ -120,6 +120,22 @@ pub enum ClientError {
         "the command has failed on every replica, so the cluster has dropped it. It had no effect"
     )]
     Dropped,
+    /// Two nodes have died while they had this query, so the client has sent it to no further one.
+    /// The query may be the cause, for example by a stack overflow, and a repeat then ends two more
+    /// nodes. Other queries at the same nodes get this error too, so it
+    /// [may be temporary](ClientError::may_be_temporary). A command gets an unknown outcome with
+    /// this text instead.
+    #[error(
+        "node {} and then node {} died with this call, so it is suspected of ending them, and no \
+         further node got it: read their logs before you repeat it",
+        .nodes[0].0,
+        .nodes[1].0
+    )]
+    #[non_exhaustive]
+    Suspected {
+        /// The nodes, in the order of their deaths. One node can have died twice.
+        nodes: [NodeId; 2],
+    },
 }
 
 impl ClientError {
@@ -168,6 +184,7 @@ impl ClientError {
             ClientError::Undecodable(_)
             | ClientError::ReplyLost(_)
             | ClientError::ServiceFault(_)
+            | ClientError::Suspected { .. }
             | ClientError::Closed => 70,
         }
     }

@@ -17,9 +17,11 @@ mod error;
 mod event_stream;
 mod failover;
 pub(crate) mod health;
+mod inquiry;
 mod key_limits;
 mod lease;
 mod local;
+mod losses;
 mod nodes;
 mod observer;
 mod overview;
@@ -65,6 +67,7 @@ use crate::wire::protocol::{Call, Refused, Response};
 
 use self::basis::SharedBasis;
 use self::calls::{FailedCall, check_size, reply_of};
+use self::inquiry::Sightings;
 use self::nodes::Nodes;
 use self::sessions::{Session, SessionPermit, SessionPool};
 use self::window::Windows;
@@ -176,6 +179,7 @@ struct Inner {
     nodes: Arc<Nodes>,
     sessions: SessionPool,
     windows: Windows,
+    sightings: Arc<Sightings>,
     /// The connection of a snapshot download, between two chunks.
     download: Mutex<Option<Wire>>,
     timeout: Duration,
@@ -270,6 +274,7 @@ impl Client {
             nodes,
             sessions,
             windows: Windows::new(config.connections),
+            sightings: Arc::default(),
             download: Mutex::default(),
             timeout: config.timeout,
             quic,
@@ -292,6 +297,7 @@ impl Client {
             nodes: nodes.as_local(local),
             sessions: SessionPool::new(sessions_max),
             windows: Windows::new(1),
+            sightings: self.inner.sightings.clone(),
             download: Mutex::default(),
             timeout: *timeout,
             quic: quic.clone(),

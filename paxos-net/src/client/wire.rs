@@ -259,6 +259,11 @@ impl Wire {
         self.is_open() && !self.is_silent()
     }
 
+    /// Whether the node is silent, or the connection has ended without an announcement.
+    pub(crate) fn has_vanished(&self) -> bool {
+        self.calls.has_vanished()
+    }
+
     /// When the dial began.
     pub(crate) fn dialed(&self) -> Instant {
         self.dialed
@@ -411,8 +416,13 @@ impl QuicConnection {
             reason = self.detect_silence() => reason,
         };
         writing.shutdown().await;
+        let is_announced = self.connection.close_reason().as_ref().is_some_and(close::is_announced);
         Close::DONE.apply(&self.connection);
-        self.calls.close(reason);
+        if is_announced {
+            self.calls.close(reason);
+        } else {
+            self.calls.break_off(reason);
+        }
         self.changed.notify_waiters();
     }
 

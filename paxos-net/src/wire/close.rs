@@ -110,6 +110,11 @@ pub(crate) fn describe(error: &ConnectionError) -> String {
     }
 }
 
+/// Whether one side has closed the connection. A process that dies closes none.
+pub(crate) fn is_announced(error: &ConnectionError) -> bool {
+    !matches!(error, ConnectionError::Reset | ConnectionError::TimedOut)
+}
+
 /// Whether the other side closed the connection before the handshake was complete, without an
 /// error. A node does so if its peer has connected in the meantime.
 pub(crate) fn is_abandoned(error: &ConnectionError) -> bool {

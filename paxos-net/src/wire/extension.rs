@@ -200,6 +200,13 @@ pub struct NodeDetails {
     #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub held_command: Option<CommandPlace>,
+    /// The time since it has last waited for a verdict; `None` if it has not done so in this run.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub since_hold: Option<Duration>,
+    /// The time since its start; `None` before release 0.5.0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub uptime: Option<Duration>,
 }
 
 /// How many commands a node applies, and how long they take.
@@ -257,6 +264,8 @@ impl NodeDetails {
             backups: BTreeMap::new(),
             drops: DroppedCommands::default(),
             held_command: None,
+            since_hold: None,
+            uptime: None,
         }
     }
 }

@@ -19,7 +19,7 @@ const CAUSE: &str = "the fuse has blown";
 
 /// Panics at the command `true`.
 #[derive(Default, Serialize, Deserialize)]
-struct Fuse;
+pub struct Fuse;
 
 impl StateMachine for Fuse {
     type Command = bool;

@@ -5,6 +5,7 @@ mod batch_costs;
 mod canaries;
 mod catching_up;
 mod database;
+mod deadly_calls;
 mod distant_clients;
 mod drop_files;
 mod eviction;

@@ -240,6 +240,7 @@ mod tests {
             admission: AdmissionKind::Ordinary,
             may_be_logged: false,
             stays_local: false,
+            is_checked: false,
         }
     }
 

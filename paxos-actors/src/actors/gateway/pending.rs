@@ -52,6 +52,8 @@ pub(super) struct Pending {
     pub(super) may_be_logged: bool,
     /// The leader has refused to answer this read in the place of this node.
     pub(super) stays_local: bool,
+    /// The service has decoded its command, and accepts it.
+    pub(super) is_checked: bool,
 }
 
 impl Pending {

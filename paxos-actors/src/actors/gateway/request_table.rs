@@ -30,8 +30,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use paxos_core::service::batch::COMMAND_MAX;
 use paxos_core::{
-    AcceptedEncodings, Effect, LeaderChange, LocalMessage, NodeId, Origin, Outcome, ReadLevel,
-    Rejection, Slot, Time,
+    AcceptedEncodings, Effect, ElectionPhase, LeaderChange, LocalMessage, NodeId, Origin, Outcome,
+    ReadLevel, Rejection, Slot, Time,
 };
 use paxos_net::Caller;
 use paxos_net::protocol::{
@@ -303,6 +303,9 @@ impl RequestTable {
     /// The link to a node went up or down. If it is down, responses may be lost.
     pub fn link_changed(&mut self, now: Time, peer: NodeId, up: bool) {
         if !up {
+            if self.leader.node() == Some(peer) {
+                self.return_relayed_queries();
+            }
             self.requeue_sent_to(|to| to == peer);
         }
         self.unsent = Some(now);
@@ -494,6 +497,7 @@ impl RequestTable {
             admission: AdmissionKind::Ordinary,
             may_be_logged: false,
             stays_local: false,
+            is_checked: false,
         };
         pending.recognise_rejoin();
         match pending.call {
@@ -541,6 +545,7 @@ impl RequestTable {
             self.actions.push(GatewayAction::Query(self.reads.add_stale(ticket, next, pending)));
             self.ask_progress(now);
         } else {
+            self.proposals.check_on_arrival(&mut pending);
             self.queues.admit(now, pending);
         }
     }
@@ -729,6 +734,14 @@ impl RequestTable {
     }
 
     fn on_leader_change(&mut self, now: Time, change: &LeaderChange) {
+        // A leader that leaves in order says so before another one is elected.
+        let has_vanished = match change.leader {
+            None => matches!(change.took, Some(ElectionPhase::Detect(_))),
+            Some(ballot) => self.leader.node() != Some(ballot.node),
+        };
+        if has_vanished {
+            self.return_relayed_queries();
+        }
         self.leader.on_change(now, change.leader.map(|ballot| ballot.node));
         self.unsent = Some(now);
         // The members may no longer be what the guard has found.
@@ -744,6 +757,16 @@ impl RequestTable {
             }
         }
         self.requeue_sent_to(|to| to != leader);
+    }
+
+    /// The leader has vanished, perhaps because of a query that this node has relayed. Only the
+    /// client knows how many nodes have died with a query, so it decides on the next attempt.
+    fn return_relayed_queries(&mut self) {
+        let Some(leader) = self.leader.take_lost() else { return };
+        for query in self.relays.take_queries_at(leader) {
+            // The response names that leader.
+            self.finish(query, Response::Unknown { why: self.leader.reach() });
+        }
     }
 
     /// Queues requests again that wait for a response of a matching node. They may have been logged
@@ -762,6 +785,7 @@ impl RequestTable {
             self.ask_progress(now);
         }
         if contact == LeaderContact::Lost {
+            self.return_relayed_queries();
             self.refuse_waiting(Pending::needs_leader);
             if self.leader.start_rejecting_watchers() {
                 self.actions.push(GatewayAction::RejectWatchers(self.leader.reach()));

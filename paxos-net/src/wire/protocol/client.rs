@@ -267,7 +267,8 @@ pub enum Response {
     Status(Box<NodeReport>),
     /// The request had no effect and never will.
     Refused(Refused),
-    /// The request may have had an effect, or may still have one.
+    /// The request may have had an effect, or may still have one. For a query: the node had relayed
+    /// it to [`ClientResponse::leader`], and has lost that leader.
     Unknown {
         /// Why the outcome is unknown.
         why: Unavailable,

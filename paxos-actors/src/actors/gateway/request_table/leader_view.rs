@@ -18,6 +18,8 @@ pub(super) struct LeaderView {
     leaderless_since: Option<Time>,
     /// When the leader's gateway last answered, or when nothing was requested from it.
     answered: Time,
+    /// Whether [`LeaderView::take_lost`] has returned the leader since its last sign.
+    is_lost: bool,
     rejects_watchers: bool,
     reach: Unavailable,
 }
@@ -31,6 +33,7 @@ impl LeaderView {
             node: None,
             leaderless_since: None,
             answered: Time(0),
+            is_lost: false,
             rejects_watchers: false,
             reach: Unavailable::default(),
         }
@@ -66,6 +69,7 @@ impl LeaderView {
         self.node = leader;
         if leader.is_some() {
             self.leaderless_since = None;
+            self.is_lost = false;
             self.rejects_watchers = false;
             self.answered = now;
         }
@@ -75,7 +79,14 @@ impl LeaderView {
     pub(super) fn on_response(&mut self, now: Time, from: NodeId) {
         if self.node == Some(from) {
             self.answered = now;
+            self.is_lost = false;
         }
+    }
+
+    /// The leader has vanished. One death shows in several ways, and only the first returns it.
+    pub(super) fn take_lost(&mut self) -> Option<NodeId> {
+        let is_new = !std::mem::replace(&mut self.is_lost, true);
+        self.node.filter(|_| is_new)
     }
 
     /// Advances the timeout. The silence of a leader counts only while it `is_awaited`.

@@ -64,13 +64,24 @@ impl ProposalBuilder {
         self.adds_data = adds_data;
     }
 
-    fn check(&self, call: &Call) -> Result<(), Refused> {
-        let Call::Operate(operation) = call else { return Ok(()) };
-        let Some(command) = operation.command() else { return Ok(()) };
-        self.encodings
-            .map_or(Ok(()), |accepted| accepted.check(command, self.service_version))
-            .and_then(|()| (self.check_command)(command, self.service_version))
-            .map_err(Refused::Rejected)?;
+    /// Decodes a command when it arrives, on every node. If that ends the process, it ends the node
+    /// that the client has called and can count, not one leader after the other. Only the leader
+    /// refuses a command, because it may know a newer version.
+    pub(super) fn check_on_arrival(&self, pending: &mut Pending) {
+        pending.is_checked =
+            command_of(&pending.call).is_some_and(|command| self.decode(command, false).is_ok());
+    }
+
+    fn decode(&self, command: &[u8], is_checked: bool) -> Result<(), Rejection> {
+        if let Some(accepted) = self.encodings {
+            accepted.check(command, self.service_version)?;
+        }
+        if is_checked { Ok(()) } else { (self.check_command)(command, self.service_version) }
+    }
+
+    fn check(&self, pending: &Pending) -> Result<(), Refused> {
+        let Some(command) = command_of(&pending.call) else { return Ok(()) };
+        self.decode(command, pending.is_checked).map_err(Refused::Rejected)?;
         if self.adds_data.is_some_and(|adds_data| adds_data(command)) {
             Err(Refused::NoSpace)
         } else {
@@ -129,7 +140,7 @@ impl ProposalBuilder {
         if let Some(all) = waiting.take_all(fits) {
             let mut pending: Vec<_> = all.into_iter().map(Some).collect();
             pending.retain_mut(|place| {
-                if let Some(Err(why)) = place.as_ref().map(|next| self.check(&next.call)) {
+                if let Some(Err(why)) = place.as_ref().map(|next| self.check(next)) {
                     rejected.extend(place.take().map(|next| (next, why)));
                 }
                 place.is_some()
@@ -147,7 +158,7 @@ impl ProposalBuilder {
         let mut pending = Vec::new();
         let mut size = BatchSize::default();
         while let Some(next @ Pending { call: Call::Operate(_), .. }) = waiting.front() {
-            if let Err(why) = self.check(&next.call) {
+            if let Err(why) = self.check(next) {
                 rejected.extend(waiting.pop_front().map(|pending| (pending, why)));
                 continue;
             }
@@ -178,6 +189,11 @@ impl BatchSize {
         self.names += pending.identity.len() + NAME_BYTES;
         self.commands <= batch_bytes && self.commands + self.names <= BATCH_MAX
     }
+}
+
+fn command_of(call: &Call) -> Option<&[u8]> {
+    let Call::Operate(operation) = call else { return None };
+    operation.command().map(|command| &command[..])
 }
 
 fn encode(origin: Origin, pending: &[Option<Pending>]) -> Proposal {

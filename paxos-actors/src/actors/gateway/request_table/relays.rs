@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use paxos_core::{NodeId, Time};
-use paxos_net::protocol::{Forwarded, Refused, Relay, Response};
+use paxos_net::protocol::{Call, Forwarded, Refused, Relay, Response};
 
 use crate::actors::gateway::pending::Pending;
 
@@ -122,6 +122,13 @@ impl Relays {
     /// Takes the requests that were sent to a matching node. They may have been logged.
     pub(super) fn take_sent_to(&mut self, is_lost: impl Fn(NodeId) -> bool) -> Vec<Pending> {
         self.abandon(|relayed| is_lost(relayed.to))
+    }
+
+    /// Takes the queries that were sent to this node.
+    pub(super) fn take_queries_at(&mut self, node: NodeId) -> Vec<Pending> {
+        self.abandon(|relayed| {
+            relayed.to == node && matches!(relayed.pending.call, Call::Query { .. })
+        })
     }
 
     /// Removes all requests that match. They may have been logged.

@@ -191,6 +191,7 @@ fn a_relayed_read_follows_the_leadership() {
     follower.table.relayed(follower.now, OTHER, of_former_leader);
     follower.table.on_effect(follower.now, led_by(Some(THIRD)));
     assert!(matches!(follower.wait(10).relayed[..], [(THIRD, _)]));
+    follower.table.on_effect(follower.now, led_by(None));
     follower.table.on_effect(follower.now, led_by(Some(ME)));
     assert_eq!(follower.wait(10).confirmations.len(), 1);
 }

@@ -1,5 +1,7 @@
 //! Requests that other gateways relay to the leader.
 
+use std::cell::Cell;
+
 use super::*;
 
 fn leader() -> RequestTable {
@@ -95,6 +97,21 @@ fn a_request_relayed_to_a_lost_leader_goes_to_the_next_one() {
     table.actions();
     table.on_effect(Time(10_001), led_by(Some(ME)));
     assert_eq!(batches(&mut table).len(), 1);
+}
+
+#[test]
+fn each_node_decodes_a_command_once_when_it_arrives() {
+    thread_local!(static CHECKS: Cell<u64> = const { Cell::new(0) });
+    for leader in [ME, OTHER] {
+        let mut table = table(GatewayOptions::default()).with_command_check(|_, _| {
+            CHECKS.set(CHECKS.get() + 1);
+            Ok(())
+        });
+        table.requests(Time(0), caller(), vec![run(1, 1000)]);
+        assert_eq!(CHECKS.take(), 1, "no leader is known yet");
+        table.on_effect(Time(0), led_by(Some(leader)));
+        assert_eq!((table.actions().len(), CHECKS.take()), (1, 0));
+    }
 }
 
 #[test]
