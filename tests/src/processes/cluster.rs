@@ -15,7 +15,7 @@ use tempfile::TempDir;
 
 use crate::processes::binary::COUNTER;
 use crate::processes::output::{run_app, run_command};
-use crate::processes::process::app_command;
+use crate::processes::process::{HUGE_PAGES, app_command};
 use crate::processes::wait::TIMEOUT;
 use crate::processes::{CommandOutput, Machine, Process, until};
 
@@ -330,7 +330,22 @@ impl Cluster {
     /// # Panics
     /// If the node is running or does not become ready.
     pub fn start(&mut self, node: u64) {
-        let process = self.serve(node, &[]);
+        self.start_as(node, self.serve_command(node, &[]));
+    }
+
+    /// Restarts a node with its own choice of transparent huge pages, which tests otherwise disable.
+    ///
+    /// # Panics
+    /// If the node is not running, or does not become ready.
+    pub fn restart_with_default_pages(&mut self, node: u64) {
+        self.kill(node);
+        let mut command = self.serve_command(node, &[]);
+        command.env_remove(HUGE_PAGES);
+        self.start_as(node, command);
+    }
+
+    fn start_as(&mut self, node: u64, command: Command) {
+        let process = Process::start(command);
         assert!(self.nodes.insert(node, process).is_none(), "node {node} is already running");
         self.await_ready(node);
     }

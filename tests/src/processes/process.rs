@@ -14,6 +14,10 @@ use crate::processes::CommandOutput;
 use crate::processes::binary::{COUNTER, app};
 use crate::processes::wait::{TIMEOUT, until};
 
+/// Whether mimalloc uses transparent huge pages. The kernel clears 2 MiB for each, and the
+/// short-lived processes of tests use only a small part of that.
+pub(super) const HUGE_PAGES: &str = "MIMALLOC_ALLOW_THP";
+
 /// A child process with piped stdin, stdout and stderr. Dropping it kills the process.
 pub struct Process {
     child: Child,
@@ -32,6 +36,7 @@ pub fn counter_command<A: AsRef<OsStr>>(arguments: impl IntoIterator<Item = A>) 
 pub fn app_command<A: AsRef<OsStr>>(name: &str, arguments: impl IntoIterator<Item = A>) -> Command {
     let mut command = Command::new(app(name));
     command.env_remove("PAXOS_CLUSTER").env_remove("RUST_LOG").env("NO_COLOR", "1");
+    command.env(HUGE_PAGES, "0");
     command.args(arguments);
     command
 }

@@ -82,6 +82,7 @@ pub fn allows_huge_pages(process: u32) -> Option<bool> {
 #[test]
 fn commands_keys_and_timers_survive_a_kill_of_all_nodes() {
     let mut cluster = started();
+    cluster.restart_with_default_pages(1);
     let disabled = allows_huge_pages(std::process::id()).map(|_| false);
     assert_eq!(allows_huge_pages(cluster.node(1).id()), disabled, "huge pages with a database");
     incr_often(&cluster, 0..40);

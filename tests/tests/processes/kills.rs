@@ -63,6 +63,7 @@ fn kill_the_leader_under_load(cluster: &mut Cluster) {
 #[test]
 fn the_service_survives_a_killed_leader_and_the_restarted_node_catches_up() {
     let mut cluster = Cluster::started();
+    cluster.restart_with_default_pages(1);
     let inherited = allows_huge_pages(std::process::id());
     assert_eq!(allows_huge_pages(cluster.node(1).id()), inherited, "huge pages without a database");
     kill_the_leader_under_load(&mut cluster);
