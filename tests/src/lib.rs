@@ -1,12 +1,15 @@
 //! Shared test tools, such as clusters of real processes. No product depends on this crate.
 
 pub mod processes;
+mod repetitions;
 pub mod searched_history;
 pub mod seeds;
 
 /// The allocator of the apps, so that measurements apply to them.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
+pub use repetitions::repetitions;
 
 /// The earlier path of that crate.
 pub use paxos_virtual as virtual_time;

@@ -2,6 +2,7 @@
 //! and resumes when a quorum is back. Every acknowledged increment counts exactly once.
 
 use paxos_tests::processes::{Cluster, Load, RoleLayout, until};
+use paxos_tests::repetitions;
 use serde_json::Value;
 
 use crate::database::allows_huge_pages;
@@ -132,7 +133,7 @@ fn without_a_quorum_commands_fail_within_their_timeout() {
 
 #[test]
 fn proc1_acknowledged_writes_survive_a_kill_of_all_nodes() {
-    for layout in RoleLayout::ALL {
+    for layout in repetitions(RoleLayout::ALL) {
         let mut cluster = Cluster::started_with_layout(layout);
         let load = Load::start(cluster.client_config(), CLIENTS, "hits");
         for _ in 0..3 {

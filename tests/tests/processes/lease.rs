@@ -2,6 +2,7 @@
 
 use paxos_tests::processes::cluster::path_text;
 use paxos_tests::processes::{Cluster, RoleLayout, until};
+use paxos_tests::repetitions;
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
@@ -16,7 +17,7 @@ fn read_level(cluster: &Cluster) -> Value {
 
 #[test]
 fn a_fixed_lease_survives_snapshots_and_a_restart_of_all_nodes() {
-    for layout in RoleLayout::ALL {
+    for layout in repetitions(RoleLayout::ALL) {
         let mut cluster = Cluster::started_with_layout(layout);
         let fixed =
             json!({"v": 1, "lease_ms": 240, "initial_ms": 100, "fixed": true, "can_change": true});

@@ -9,6 +9,7 @@ use paxos_core::Random;
 use paxos_kv::{KEY_MAX, KvReader, KvService, KvStore, KvTransaction, QueryContext};
 use paxos_testkit::{check, cluster};
 use paxos_tests::processes::until;
+use paxos_tests::repetitions;
 
 use crate::bare_store::BareStore;
 
@@ -74,7 +75,7 @@ fn put(key: impl Into<Key>, value: impl Into<Vec<u8>>) -> <Writes as KvService>:
 
 #[test]
 fn the_store_behaves_as_a_sorted_map_across_refusals_crashes_and_imports() {
-    for seed in 0..4 {
+    for seed in repetitions(0..4) {
         let (mut random, mut store) = (Random::new(seed), BareStore::<KvStore<Writes>>::new());
         let (mut model, mut synced) = (Model::new(), Model::new());
         for step in 0..300 {

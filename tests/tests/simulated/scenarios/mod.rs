@@ -20,8 +20,10 @@ use std::time::Duration;
 use paxos_core::ElectionPolicy;
 use paxos_simulator::simulation::Plan;
 use paxos_simulator::simulation::cluster::Cluster;
+use paxos_tests::repetitions;
 
-/// A cluster for each election policy and seed. The output of a failed test ends with both.
+/// A cluster for each election policy and seed; further seeds are [`repetitions`]. The output of a
+/// failed test ends with both.
 fn clusters(voters: u64, seeds: Range<u64>) -> impl Iterator<Item = Cluster> {
     clusters_with(voters, seeds, |plan| plan)
 }
@@ -32,7 +34,7 @@ fn clusters_with(
     change: fn(Plan) -> Plan,
 ) -> impl Iterator<Item = Cluster> {
     POLICIES.into_iter().flat_map(move |policy| {
-        seeds.clone().map(move |seed| {
+        repetitions(seeds.clone()).map(move |seed| {
             println!("{voters} voters, {policy:?}, seed {seed}");
             Cluster::planned(voters, seed, |plan| change(plan.with_policy(&policy)))
         })

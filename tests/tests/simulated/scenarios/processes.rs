@@ -5,12 +5,13 @@ use std::ops::Range;
 
 use paxos_simulator::simulation::Plan;
 use paxos_simulator::simulation::cluster::Cluster;
+use paxos_tests::repetitions;
 
 use super::{clusters, clusters_with, millis, seconds};
 
 #[test]
 fn a2_disk13_acknowledged_writes_survive_a_power_failure_of_all_nodes() {
-    for seed in 0..20 {
+    for seed in repetitions(0..20) {
         let mut cluster = Cluster::planned(3, seed, |plan| Plan { think_time: millis(2), ..plan });
         cluster.run_until_led();
         for _ in 0..5 {
