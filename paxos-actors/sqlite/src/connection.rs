@@ -395,7 +395,8 @@ impl GuardedConnection {
                 self.adopt_schema(kind, script.sql)?;
             }
             self.in_phase(CallPhase::Store, false, || self.digest_rows(changes))?;
-            if ran.is_ok() {
+            // A statement can fail and keep its changes, unless it has ended the transaction.
+            if !self.raw.is_autocommit() {
                 self.replace_random_sequence_ids()?;
             }
         }

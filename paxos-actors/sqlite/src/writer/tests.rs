@@ -1,4 +1,4 @@
-//! The writer on a machine that lacks space or memory.
+//! The writer on a machine that lacks space or memory, and with calls that ignore errors.
 
 use std::cell::Cell;
 
@@ -40,6 +40,23 @@ fn migrate(
 /// It needs a temporary file.
 fn distinct_rows(reader: &SqlReader<'_>) -> Result<u32, ServiceRefusal> {
     Ok(reader.query_row("SELECT count(DISTINCT x) FROM t", &[], |row| row.get(0))?)
+}
+
+#[test]
+fn an_insert_whose_result_is_not_read_leaves_no_random_row_id() {
+    let (_folder, mut writer) = with_table();
+    migrate(&mut writer, |transaction| {
+        let setup = "CREATE TABLE a (id INTEGER PRIMARY KEY AUTOINCREMENT);
+                     CREATE TABLE b (id INTEGER PRIMARY KEY AUTOINCREMENT);
+                     INSERT INTO sqlite_sequence (rowid) VALUES (9223372036854775806);
+                     INSERT INTO a VALUES (NULL)";
+        transaction.execute(setup, &[])?;
+        let insert = "INSERT INTO b VALUES (NULL) RETURNING id";
+        transaction.query_row(insert, &[], |row| row.get::<_, String>(0)).unwrap_err();
+        let select = "SELECT rowid FROM sqlite_sequence WHERE name = 'b'";
+        assert_eq!(transaction.query_row(select, &[], |row| row.get::<_, i64>(0))?, 1);
+        Ok(0)
+    });
 }
 
 #[test]
