@@ -152,6 +152,8 @@ impl Client {
     }
 
     async fn state_of(&self, node: NodeId) -> NodeState {
+        // The client of a node learns of new members only here. It would take them for removed.
+        self.inner.nodes.addresses();
         let wire = match self.inner.nodes.dial(node, None, None).await {
             Ok(wire) => wire,
             Err(DialError::Closed { .. }) => return NodeState::Down,

@@ -8,7 +8,7 @@ use std::net::IpAddr;
 use std::pin::pin;
 use std::time::Duration;
 
-use paxos_core::{Membership, NodeId, ReadLevel, Rejection};
+use paxos_core::{Member, MemberRole, Membership, NodeId, ReadLevel, Rejection};
 use paxos_machines::{ClusterSpec, NoCheckers, VirtualCluster, node_address};
 use paxos_net::{Client, ClientError};
 use paxos_virtual::{
@@ -223,6 +223,35 @@ fn a_relayed_query_stops_after_two_deaths() {
         let result = striker.run(&[Fault::Death; 10], query(&local)).await;
         assert!(matches!(result, Err(ClientError::Suspected { .. })), "{result:?}");
         assert_eq!(striker.struck.len(), 2);
+    });
+}
+
+#[test]
+fn the_client_of_a_witness_counts_the_death_of_a_later_member() {
+    run(&with_witnesses(), 10 * MS, async |cluster| {
+        let local = cluster.local_client(NodeId(1)).unwrap();
+        query(&local).await.unwrap();
+        let admin = cluster.admin().unwrap();
+        let mut members = admin.members().await.unwrap();
+        let new = members.membership.next_id;
+        let role = MemberRole::Learner;
+        members.membership.members.insert(new, Member { role, address: node_address(new) });
+        members.membership.next_id = NodeId(new.0 + 1);
+        admin.reconfigure(members.from, members.membership).await.unwrap();
+        cluster.add_machine(new, role).unwrap();
+        cluster.set_links(LinkProfile::of(10 * MS));
+        cluster.start(new).unwrap();
+        sleep(5000 * MS).await;
+        admin.transfer(admin.leader().await.unwrap(), Some(new)).await.unwrap();
+        sleep(1000 * MS).await;
+
+        let mut call = pin!(query(&local));
+        timeout(MS, &mut call).await.unwrap_err();
+        let mut striker = Striker::new(cluster);
+        striker.strike(new, Fault::Death).await;
+        let error = striker.run(&[Fault::Death; 10], call).await.unwrap_err();
+        let ClientError::Suspected { nodes, .. } = &error else { panic!("{error}") };
+        assert_eq!(striker.struck, nodes);
     });
 }
 
