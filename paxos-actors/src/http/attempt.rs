@@ -18,6 +18,7 @@ use paxos_core::internal::{CommandBasis, KeyUse};
 use paxos_core::{FrameworkVersion, IdempotencyKey, ReadLevel, Rejection, StateMachine};
 use paxos_net::internal::{SharedBasis, execute_keyed};
 use paxos_net::{Client, ClientError};
+use thiserror::Error;
 use tokio::sync::Mutex;
 
 use super::HttpError;
@@ -57,6 +58,15 @@ struct Knowledge {
 struct HiddenEffect {
     /// Whether the route has missed reads that a repeat would replay, and so decide as before.
     is_replayable: bool,
+}
+
+/// Why the node cannot tell whether a key is used.
+#[derive(Debug, Error)]
+enum LookupError {
+    #[error("this node depends on one of an older release: try another one")]
+    OldRelease,
+    #[error(transparent)]
+    Call(ClientError),
 }
 
 /// The check of the answer to a request with a key.
@@ -183,8 +193,18 @@ impl KeyedAttempt {
                 "another attempt with this Idempotency-Key has run a command: repeat the request \
                  to get its answer",
             )),
-            Err(error) if knowledge.has_effect => Some(error.after_effect()),
-            Err(error) => Some(error.with_unknown_outcome()),
+            // Routes must keep working during an upgrade, as they did in the older release.
+            Err(LookupError::OldRelease) if status.is_success() => None,
+            // This status denies no effect, and one that invites a repeat would hide a suspicion.
+            Err(_) if status == StatusCode::INTERNAL_SERVER_ERROR => None,
+            Err(error) if knowledge.has_effect => {
+                Some(HttpError::unavailable(error.to_string()).after_effect())
+            }
+            // Status 503 would deny an effect that the route has had without its key.
+            Err(error) if status.is_success() => {
+                Some(ClientError::KeyedOutcomeUnknown(error.to_string()).into())
+            }
+            Err(error) => Some(HttpError::unavailable(error.to_string()).with_unknown_outcome()),
         }
     }
 
@@ -193,7 +213,7 @@ impl KeyedAttempt {
         &self,
         keys: &RequestKeys,
         first: u32,
-    ) -> Result<Option<HiddenEffect>, HttpError> {
+    ) -> Result<Option<HiddenEffect>, LookupError> {
         let mut number = first;
         let mut is_replayable = false;
         while let KeyUse::Used { has_effect, has_memo } = self.use_of(keys, number).await? {
@@ -206,7 +226,7 @@ impl KeyedAttempt {
         Ok(None)
     }
 
-    async fn use_of(&self, keys: &RequestKeys, number: u32) -> Result<KeyUse, HttpError> {
+    async fn use_of(&self, keys: &RequestKeys, number: u32) -> Result<KeyUse, LookupError> {
         let [short, whole] = keys.plain_forms(number);
         match self.look_up(&short).await? {
             KeyUse::OtherRequest if whole != short => self.look_up(&whole).await,
@@ -214,17 +234,14 @@ impl KeyedAttempt {
         }
     }
 
-    /// A witness relays the query, and so does a replica during a snapshot. Only then can a node of
-    /// another release receive it.
-    async fn look_up(&self, key: &IdempotencyKey) -> Result<KeyUse, HttpError> {
+    /// A witness relays the query, so a leader of an older release can receive it.
+    async fn look_up(&self, key: &IdempotencyKey) -> Result<KeyUse, LookupError> {
         let found = match self.client.query(KeyUse::lookup(key), ReadLevel::Linearizable).await {
             Ok(read) => KeyUse::from_answer(&read.answer),
             Err(ClientError::Rejected(Rejection::NotACommand | Rejection::Unreadable(_))) => None,
-            Err(error) => return Err(HttpError::unavailable(error.to_string())),
+            Err(error) => return Err(LookupError::Call(error)),
         };
-        found.ok_or_else(|| {
-            HttpError::unavailable("this node depends on one of an older release: try another one")
-        })
+        found.ok_or(LookupError::OldRelease)
     }
 }
 
@@ -267,6 +284,10 @@ impl AnswerCheck {
 
     async fn apply_to_response(self, response: ServiceResponse) -> ServiceResponse {
         let started = response.request().extensions_mut().remove::<Rc<KeyedAttempt>>();
+        // A route without a caller does not use the key, and must not depend on a quorum.
+        if started.is_none() && response.status().is_success() {
+            return response;
+        }
         let attempt = started.unwrap_or(self.unstarted);
         // A task or a stream still has a caller, so the route has not ended.
         if Rc::strong_count(&attempt) > 1 && response.status().is_success() {

@@ -30,6 +30,7 @@ const ROUTES: Routes = Routes {
         config.route("/hold/{way}", post().to(hold));
         config.route("/two", post().to(hold_two));
         config.route("/pair", post().to(hold_pair));
+        config.route("/greeting", post().to(async || "hello"));
         config.service(resource("/sale/{way}").wrap(from_fn(guard_sale)).post(sell));
     },
     ..Routes::NONE
@@ -282,6 +283,15 @@ async fn a_node_says_so_if_it_cannot_tell_the_outcome_of_a_keyed_request() {
     let foreign = format!("{KEY}Origin: http://other.example\r\n");
     assert_says(answer(403, server, "POST /sale/busy", &foreign).await, &["outcome_unknown"]);
     answer(504, server, "POST /sale/impatient", "Idempotency-Key: i\r\n").await;
+    cluster.stop_all().await;
+}
+
+#[actix_rt::test]
+async fn without_a_quorum_no_success_becomes_an_answer_that_denies_an_effect() {
+    let mut cluster = Cluster::init::<BoxOffice>(3);
+    let server = cluster.serve::<BoxOffice>(1, ROUTES).await;
+    assert_answer(server, "POST /greeting", KEY, "hello").await;
+    answer(504, server, "POST /sale/success", &format!("{KEY}{CLOSED}: 1\r\n")).await;
     cluster.stop_all().await;
 }
 
