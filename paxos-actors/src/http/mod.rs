@@ -73,11 +73,12 @@ mod waiting;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use actix_web::body::BoxBody;
 use actix_web::dev::{ServerHandle, ServiceRequest, ServiceResponse};
-use actix_web::http::ConnectionType;
+use actix_web::http::{ConnectionType, StatusCode};
 use actix_web::middleware::{Next, from_fn};
 use actix_web::{App, HttpMessage};
 use parking_lot::Mutex;
@@ -241,6 +242,7 @@ impl Server {
             results: ResultMemory::new(RESULTS_MAX),
             body_memory: Semaphore::new(BODIES_MAX),
             cut_off: watch::Sender::default(),
+            has_timed_out: AtomicBool::new(false),
             stopping: watch::Sender::default(),
         });
         let data = web::Data::from(shared.clone());
@@ -368,6 +370,9 @@ async fn admit(
     }
     caller::mark_if_replayed(&mut response);
     server.metrics.count_response(response.status());
+    if response.status() == StatusCode::GATEWAY_TIMEOUT {
+        server.has_timed_out.store(true, Ordering::Relaxed);
+    }
     Ok(response)
 }
 

@@ -1,6 +1,7 @@
 //! What all requests to the HTTP server of a node share.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -63,6 +64,8 @@ pub(super) struct ServerState {
     pub(super) stopping: watch::Sender<bool>,
     /// Why the node is cut off, if it is.
     pub(super) cut_off: watch::Sender<Option<HttpError>>,
+    /// Whether a request has ended with status 504 since the last round of the upkeep.
+    pub(super) has_timed_out: AtomicBool,
 }
 
 /// The state of the cluster, for all readers of its stream together.
@@ -140,7 +143,10 @@ pub(super) async fn run_upkeep(server: Weak<ServerState>) {
             spawn_blocking(move || server.access.token.reload()).await.ok();
         }
         // The clients otherwise learn only from commands that succeed within their present limit.
-        if server.router.gauges.steady_write_time() >= SLOW_WRITE {
+        // The log of a read replica, or of a node with a fast disk, does not show a slow quorum.
+        if server.has_timed_out.swap(false, Ordering::Relaxed)
+            || server.router.gauges.steady_write_time() >= SLOW_WRITE
+        {
             timeout(HEALTH_TIMEOUT, measured_timeout(&server.client)).await.ok();
         }
         let error = server.probe(Severity::Unready).await.err();
