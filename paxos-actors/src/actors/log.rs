@@ -306,7 +306,7 @@ impl Progress {
             (true, false) => {
                 tracing::warn!(
                     target: LOG_TARGET,
-                    full, "the log cannot write values: another node should lead"
+                    full, "the log cannot write values: a node with a better disk should lead"
                 )
             }
             (false, _) => {}
