@@ -333,7 +333,7 @@ impl Cluster {
         self.start_as(node, self.serve_command(node, &[]));
     }
 
-    /// Restarts a node with its own choice of transparent huge pages, which tests otherwise disable.
+    /// Restarts a node with its own choice of huge pages, which tests otherwise disable.
     ///
     /// # Panics
     /// If the node is not running, or does not become ready.
