@@ -370,7 +370,8 @@ async fn admit(
     }
     caller::mark_if_replayed(&mut response);
     server.metrics.count_response(response.status());
-    if response.status() == StatusCode::GATEWAY_TIMEOUT {
+    // A command that times out while it opens its session gets status 429.
+    if matches!(response.status(), StatusCode::GATEWAY_TIMEOUT | StatusCode::TOO_MANY_REQUESTS) {
         server.has_timed_out.store(true, Ordering::Relaxed);
     }
     Ok(response)

@@ -64,7 +64,7 @@ pub(super) struct ServerState {
     pub(super) stopping: watch::Sender<bool>,
     /// Why the node is cut off, if it is.
     pub(super) cut_off: watch::Sender<Option<HttpError>>,
-    /// Whether a request has ended with status 504 since the last round of the upkeep.
+    /// Whether a request has ended with status 429 or 504 since the last round of the upkeep.
     pub(super) has_timed_out: AtomicBool,
 }
 
