@@ -91,7 +91,7 @@ fn repeat_held_command(cluster: &SampleCluster) -> CommandOutput {
     cluster.run(&format!("command {command} --idempotency-key panic --timeout 60s"))
 }
 
-/// The counters of the command before the held slot, of that in it, and of that behind it.
+/// The counters that three commands change: before, in and after the held slot.
 fn values_at(cluster: &SampleCluster, node: u64) -> [u64; 3] {
     ["before", "panic", "behind"].map(|name| value_at(cluster, node, name))
 }

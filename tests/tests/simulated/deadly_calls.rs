@@ -171,7 +171,7 @@ async fn connected(cluster: &mut Cluster, via: Option<NodeId>) -> Client {
     client
 }
 
-/// Succeeds if a replica has looked at the query, whose padding it cannot decode.
+/// Succeeds once a replica has got the query. It cannot decode the padding, and rejects it.
 async fn query(client: &Client) -> Result<(), ClientError> {
     match client.query(vec![1; CALL_BYTES as usize].into(), ReadLevel::Linearizable).await {
         Ok(_) | Err(ClientError::Rejected(Rejection::NotACommand)) => Ok(()),
