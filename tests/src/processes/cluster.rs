@@ -320,6 +320,11 @@ impl Cluster {
         self.folder().join(format!("hang-{node}"))
     }
 
+    /// See [`Machine::sync_delay_ms`].
+    pub fn slow_file(&self) -> PathBuf {
+        self.folder().join("slow")
+    }
+
     /// See [`Machine::can_fill`].
     pub fn full_file(&self, node: u64) -> PathBuf {
         self.folder().join(format!("full-{node}"))
@@ -374,6 +379,7 @@ impl Cluster {
         line.extend(options);
         let mut command = app_command(self.app, line);
         command.env("TEST_HANG_FILE", self.hang_file(number));
+        command.env("TEST_SLOW_FILE", self.slow_file());
         command.env("TEST_FULL_FILE", self.full_file(number));
         self.machines.get(&number).copied().unwrap_or_default().apply(&mut command);
         command

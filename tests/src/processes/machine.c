@@ -39,6 +39,16 @@ static void hang(int synced) {
     while (file && selects(file, synced)) usleep(20000);
 }
 
+static long sync_delay_ms(void) {
+    long delay = number("TEST_SYNC_DELAY_MS");
+    const char *slow_file = getenv("TEST_SLOW_FILE");
+    FILE *text = slow_file ? fopen(slow_file, "r") : NULL;
+    if (!text) return delay;
+    if (fscanf(text, "%ld", &delay) != 1) delay = 0;
+    fclose(text);
+    return delay;
+}
+
 int ftruncate64(int file, off64_t length) {
     static int (*real)(int, off64_t);
     if (!real) real = dlsym(RTLD_NEXT, "ftruncate64");
@@ -59,6 +69,6 @@ int fdatasync(int file) {
     static int (*real)(int);
     if (!real) real = dlsym(RTLD_NEXT, "fdatasync");
     hang(file);
-    usleep(1000 * number("TEST_SYNC_DELAY_MS"));
+    usleep(1000 * sync_delay_ms());
     return real(file);
 }

@@ -16,7 +16,8 @@ pub struct Machine {
     pub clock_offset_s: i64,
     /// The monotonic clock skips this many seconds at each reading, so that all work seems slow.
     pub clock_step_s: u64,
-    /// Every sync of a file takes this many milliseconds longer.
+    /// Every sync of a file takes this many milliseconds longer. A number in the
+    /// [`slow_file`](super::Cluster::slow_file) of the cluster replaces this one.
     pub sync_delay_ms: u64,
     /// No sync of a node returns while its [`hang_file`](super::Cluster::hang_file) exists.
     /// A text in that file restricts this to the paths that contain it.

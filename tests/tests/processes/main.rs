@@ -51,6 +51,7 @@ mod roles;
 mod service_versions;
 mod services;
 mod shells;
+mod slow_disks;
 mod snapshots;
 mod threads;
 mod torture;
