@@ -20,12 +20,19 @@ const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(1);
 const RETRY_DELAY: Duration = Duration::from_millis(10);
 /// One in this many operations is a read.
 const READ_EVERY: u64 = 4;
+/// Clients send this many increments without a pause after each awaited one, so that the next fault
+/// of the test meets a busy cluster.
+const BURST: u64 = 100;
+/// The pause after each other operation. Without it, the clients and their nodes would take all
+/// processor time for as long as a test waits for a timer.
+const PAUSE: Duration = Duration::from_millis(40);
 
 /// Clients that increment and read one counter. Each client has one outstanding operation and
 /// repeats it until it gets an answer, so no outcome is unknown.
 pub struct Load {
     stopping: Arc<AtomicBool>,
     acknowledged: Arc<AtomicU64>,
+    awaited: Arc<AtomicU64>,
     thread: JoinHandle<Vec<Call>>,
 }
 
@@ -35,15 +42,17 @@ impl Load {
         config.timeout = ATTEMPT_TIMEOUT;
         let stopping = Arc::new(AtomicBool::new(false));
         let acknowledged = Arc::new(AtomicU64::new(0));
+        let awaited = Arc::new(AtomicU64::new(0));
         let worker = Worker {
             config,
             counter: counter.to_owned(),
             stopping: stopping.clone(),
             acknowledged: acknowledged.clone(),
+            awaited: awaited.clone(),
             start: Instant::now(),
         };
         let thread = thread::spawn(move || worker.run(clients));
-        Load { stopping, acknowledged, thread }
+        Load { stopping, acknowledged, awaited, thread }
     }
 
     /// The number of acknowledged increments.
@@ -54,6 +63,7 @@ impl Load {
     /// Waits until `more` further increments are acknowledged.
     pub fn await_more(&self, more: u64) {
         let target = self.acknowledged() + more;
+        self.awaited.store(target, Ordering::Relaxed);
         until("increments are acknowledged", || {
             (self.acknowledged() >= target || self.thread.is_finished()).then_some(())
         });
@@ -78,6 +88,7 @@ struct Worker {
     counter: String,
     stopping: Arc<AtomicBool>,
     acknowledged: Arc<AtomicU64>,
+    awaited: Arc<AtomicU64>,
     start: Instant,
 }
 
@@ -112,6 +123,10 @@ impl Worker {
                 Action::Increment { by: 1, became }
             };
             calls.push(Call { invoked, answered: Some(self.now()), action });
+            let burst_end = self.awaited.load(Ordering::Relaxed) + BURST;
+            if self.acknowledged.load(Ordering::Relaxed) >= burst_end {
+                tokio::time::sleep(PAUSE).await;
+            }
         }
         client.close().await;
         calls
