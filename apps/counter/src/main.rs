@@ -50,17 +50,16 @@ enum Command {
 }
 
 fn program() -> Program<CounterService> {
-    let program = Program::new().named("counter", env!("CARGO_PKG_VERSION")).routes(routes::ROUTES);
-    if padded::is_enabled() {
-        program.serve_with(|serve| serve.run::<Padded<CounterService>>(Routes::NONE))
-    } else {
-        program
-    }
+    Program::new().named("counter", env!("CARGO_PKG_VERSION")).routes(routes::ROUTES)
 }
 
 fn main() -> ExitCode {
     paxos_allocator::keep_freed_memory();
-    program().run_with(|command, output| match command {
+    let mut program = program();
+    if padded::is_enabled() {
+        program = program.serve_with(|serve| serve.run::<Padded<CounterService>>(Routes::NONE));
+    }
+    program.run_with(|command, output| match command {
         Command::Incr(incr) => incr.run(output),
         Command::Get(get) => get.run(output),
         Command::Set(set) => set.run(output),
