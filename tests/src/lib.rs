@@ -1,6 +1,7 @@
 //! Shared test tools, such as clusters of real processes. No product depends on this crate.
 
 pub mod processes;
+#[path = "../../paxos-core/tests/support/repetitions.rs"]
 mod repetitions;
 pub mod searched_history;
 pub mod seeds;
@@ -9,7 +10,7 @@ pub mod seeds;
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-pub use repetitions::repetitions;
+pub use repetitions::{repetitions, short_or_full};
 
 /// The earlier path of that crate.
 pub use paxos_virtual as virtual_time;

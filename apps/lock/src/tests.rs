@@ -18,6 +18,8 @@ use crate::{
 mod clients;
 mod faults;
 mod leader_changes;
+#[path = "../../../paxos-core/tests/support/repetitions.rs"]
+mod repetitions;
 mod restores;
 mod shared;
 mod streams;

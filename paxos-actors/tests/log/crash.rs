@@ -3,6 +3,7 @@
 use paxos_actors::log::{DiskSpace, LogError, MemoryDisk, OpenError};
 use paxos_core::{FrameworkVersion, Random, Record, Recovered, Slot};
 
+use crate::repetitions::short_or_full;
 use crate::support::*;
 
 /// A random group. Some groups need no sync, some are large.
@@ -67,7 +68,7 @@ impl Ledger {
 
 #[test]
 fn disk1_acknowledged_records_survive_every_crash() {
-    for seed in 0..4000 {
+    for seed in 0..short_or_full(200, 4000) {
         let mut random = Random::new(seed);
         let machine = if seed % 4 == 0 { Machine::new() } else { Machine::with_format_8() };
         let mut ledger = Ledger::default();

@@ -6,6 +6,7 @@ use std::path::Path;
 use paxos_actors::log::{FrameError, Log, LogOptions, MemoryDisk, OpenError};
 use paxos_core::{ClusterId, NodeId, Record, Recovered};
 
+use crate::repetitions::repetitions;
 use crate::support::*;
 
 /// A log with a few groups of every kind. `marked` says whether the last one is marked as synced.
@@ -115,7 +116,8 @@ fn a_log_with_any_bit_flipped_is_a_prefix_or_refused() {
                 .map(|(_, at)| mark(&bytes, *at))
                 .max()
                 .unwrap();
-            for bit in 0..8 {
+            // A short run flips one bit of each byte.
+            for bit in repetitions((offset..offset + 8).map(|bit| (bit % 8) as u32)) {
                 let what = format!("bit {bit} of byte {offset}, marked: {marked}");
                 let mut disk = disk.clone();
                 disk.flip(FIRST, offset, bit);

@@ -12,6 +12,8 @@ mod format;
 mod golden;
 mod held;
 mod inspect;
+#[path = "../../../paxos-core/tests/support/repetitions.rs"]
+mod repetitions;
 mod retained;
 mod roles;
 mod snapshots;

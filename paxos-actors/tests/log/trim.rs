@@ -4,6 +4,7 @@ use paxos_actors::log::{Disk, Log, LogError, MemoryDisk, OpenError};
 use paxos_core::{Random, Record, Recovered, Slot};
 
 use crate::crash::Ledger;
+use crate::repetitions::short_or_full;
 use crate::support::*;
 
 /// Appends accepted values of about 1 KB, four per segment.
@@ -293,7 +294,8 @@ fn live(log: &mut Log, ledger: &mut Ledger, slot: &mut u64, random: &mut Random)
 #[test]
 fn a20_random_trims_and_crashes_lose_no_acknowledged_record() {
     let (mut released, mut reused, mut starts) = (0, 0, 0);
-    for seed in 0..1500 {
+    let seeds = short_or_full(100, 1500);
+    for seed in 0..seeds {
         let mut random = Random::new(seed);
         let machine = Machine::new();
         let (mut ledger, mut slot) = (Ledger::default(), 1);
@@ -333,7 +335,7 @@ fn a20_random_trims_and_crashes_lose_no_acknowledged_record() {
         assert!(spares.len() <= spare_segments as usize + 1, "{what}: {spares:?}");
     }
     assert!(
-        released > 5000 && reused > 1000,
+        released as u64 > seeds * 10 / 3 && reused as u64 > seeds * 2 / 3,
         "{released} released, {reused} with spares, {starts} starts"
     );
 }

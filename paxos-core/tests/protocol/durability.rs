@@ -9,6 +9,7 @@ use paxos_core::{
 use proptest::collection::vec;
 use proptest::prelude::*;
 
+use crate::repetitions::short_or_full;
 use crate::values::batch;
 
 const ME: NodeId = NodeId(2);
@@ -83,7 +84,11 @@ fn needs_record(message: &Message) -> bool {
 }
 
 fn cases() -> ProptestConfig {
-    ProptestConfig { cases: 5000, failure_persistence: None, ..ProptestConfig::default() }
+    ProptestConfig {
+        cases: short_or_full(500, 5000),
+        failure_persistence: None,
+        ..ProptestConfig::default()
+    }
 }
 
 proptest! {

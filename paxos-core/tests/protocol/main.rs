@@ -23,6 +23,8 @@ mod quorums;
 mod random_messages;
 mod rejoins;
 mod released;
+#[path = "../support/repetitions.rs"]
+mod repetitions;
 mod scenarios;
 mod single_decree;
 mod slow_disks;

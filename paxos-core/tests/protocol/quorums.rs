@@ -1,5 +1,6 @@
 //! Checks quorum systems exhaustively: every pair of quorums of up to seven nodes.
 
+use crate::repetitions::short_or_full;
 use std::collections::BTreeMap;
 
 use paxos_core::quorums::QuorumsError;
@@ -23,7 +24,11 @@ fn nodes(set: u32) -> Vec<NodeId> {
 }
 
 fn cases() -> ProptestConfig {
-    ProptestConfig { cases: 1500, failure_persistence: None, ..ProptestConfig::default() }
+    ProptestConfig {
+        cases: short_or_full(200, 1500),
+        failure_persistence: None,
+        ..ProptestConfig::default()
+    }
 }
 
 proptest! {

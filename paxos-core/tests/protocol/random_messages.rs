@@ -12,6 +12,7 @@ use paxos_core::{LocalMessage, RoleKind, receivers};
 use proptest::collection::vec;
 use proptest::prelude::*;
 
+use crate::repetitions::short_or_full;
 use crate::support::voters;
 use crate::values::batch;
 
@@ -229,7 +230,7 @@ fn cases() -> ProptestConfig {
     // The default generator would take most of the time.
     let rng_algorithm = prop::test_runner::RngAlgorithm::XorShift;
     ProptestConfig {
-        cases: 2000,
+        cases: short_or_full(200, 2000),
         rng_algorithm,
         failure_persistence: None,
         ..ProptestConfig::default()

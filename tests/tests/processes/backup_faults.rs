@@ -8,6 +8,7 @@ use paxos_tests::processes::cluster::{copy, path_text};
 use paxos_tests::processes::output::run_app;
 use paxos_tests::processes::process::counter_command;
 use paxos_tests::processes::{Cluster, CommandOutput, Process, run, until};
+use paxos_tests::repetitions;
 use rustix::process::Signal;
 use serde_json::json;
 
@@ -103,7 +104,7 @@ fn a_second_backup_is_refused_and_a_killed_one_can_be_repeated() {
 
 #[test]
 fn damaged_snapshots_are_named_and_replaced() {
-    for app in ["counter", "disk_kv"] {
+    for app in repetitions(["counter", "disk_kv"]) {
         let cluster = Cluster::started_app(app);
         let mut attempts = (0..).map(|it| cluster.folder().join(format!("backup-{it}")));
         // After another slot, such as that of an election, the nodes would save new snapshots.

@@ -9,6 +9,7 @@ use paxos_net::Client;
 use paxos_tests::processes::cluster::{copy, path_text};
 use paxos_tests::processes::wait::TIMEOUT;
 use paxos_tests::processes::{Cluster, CommandOutput, Load, Process, run, until};
+use paxos_tests::{repetitions, short_or_full};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
@@ -60,7 +61,7 @@ pub fn commands(cluster: &Cluster, options: &[&str]) -> Vec<Value> {
 }
 
 #[test]
-fn a_hundred_random_slots_are_restored_despite_crashes_of_the_backup_and_the_leader() {
+fn random_slots_are_restored_despite_crashes_of_the_backup_and_the_leader() {
     let mut cluster = Cluster::with_http("counter", &["init"]);
     cluster.set_segment_bytes(paxos_actors::log::LogOptions::default().segment_bytes);
     cluster.start_all();
@@ -69,8 +70,9 @@ fn a_hundred_random_slots_are_restored_despite_crashes_of_the_backup_and_the_lea
     let load = Load::start(cluster.client_config(), 2, "hits");
     // A read during the load names its slot.
     let (mut states, mut finished) = (BTreeMap::new(), BTreeMap::new());
-    for round in 1..=4 {
-        while states.len() < 25 * round {
+    let slots_per_round = short_or_full(3, 25);
+    for round in 1..=short_or_full(2, 4) {
+        while states.len() < slots_per_round * round {
             load.await_more(1);
             let read = get(cluster.http_address(1), "/v1/counters/hits");
             states.insert(read["slot"].as_u64().unwrap(), read["value"].as_u64().unwrap());
@@ -100,7 +102,7 @@ fn a_hundred_random_slots_are_restored_despite_crashes_of_the_backup_and_the_lea
     assert_eq!(restore_hits(folder, &[]).1, Some(acknowledged));
     let states = Vec::from_iter(states);
     std::thread::scope(|scope| {
-        for states in states.chunks(25) {
+        for states in states.chunks(slots_per_round) {
             scope.spawn(move || {
                 for (slot, value) in states {
                     let (output, hits) = restore_hits(folder, &["--until", &slot.to_string()]);
@@ -141,7 +143,7 @@ fn the_log_leads_to_the_next_base_across_a_rejoin_and_a_removal() {
 
 #[test]
 fn a_wrong_command_is_found_and_left_out_of_a_database() {
-    for app in ["disk_kv", "sql"] {
+    for app in repetitions(["disk_kv", "sql"]) {
         let mut old = Cluster::started_app(app);
         insert(&old, app, "based");
         let follower = follow(&old, &[]);

@@ -10,6 +10,7 @@ use paxos_actors::log::Snapshots;
 use paxos_core::{Replica, StateMachine};
 use paxos_tests::processes::cluster::path_text;
 use paxos_tests::processes::{Cluster, Load, run};
+use paxos_tests::short_or_full;
 use rustix::process::Signal;
 use serde_json::Value;
 
@@ -110,7 +111,7 @@ fn every_backup_contains_all_earlier_acknowledged_writes_despite_faults() {
     let mut cluster = Cluster::started();
     let load = Load::start(cluster.client_config(), 4, "hits");
     let mut last = None;
-    for round in 0..6 {
+    for round in 0..short_or_full(2, 6) {
         let fault = if round % 2 == 0 { Fault::Kill } else { Fault::Suspend };
         // First the leader, then each node in turn.
         let victim = if round < 2 { cluster.leader() } else { round % 3 + 1 };

@@ -9,6 +9,7 @@ use paxos_tests::processes::binary::APPS;
 use paxos_tests::processes::cluster::path_text;
 use paxos_tests::processes::output::run_app;
 use paxos_tests::processes::{Cluster, run, until};
+use paxos_tests::repetitions;
 use serde_json::{Value, json};
 
 fn mode(path: &Path) -> u32 {
@@ -217,11 +218,11 @@ const INVALID: [(&[&str], i32, &str); 37] = [
 
 #[test]
 fn every_app_rejects_invalid_commands_with_a_clear_error() {
-    for (app, change) in [
+    for (app, change) in repetitions([
         ("counter", &["incr", "hits"][..]),
         ("chat", &["say", "tea", "still there"]),
         ("lock", &["acquire", "x"]),
-    ] {
+    ]) {
         let cluster = Cluster::started_app(app);
         cluster.run(change).assert_ok();
         for (line, code, words) in INVALID {

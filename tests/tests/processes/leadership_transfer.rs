@@ -2,10 +2,11 @@
 //! down.
 
 use paxos_tests::processes::{Cluster, Load, RoleLayout, until};
+use paxos_tests::repetitions;
 
 #[test]
 fn clus3_leadership_transfers_and_shutdowns_of_the_leader_fail_no_request() {
-    for layout in RoleLayout::ALL {
+    for layout in repetitions(RoleLayout::ALL) {
         transfer_leadership(&mut Cluster::started_with_layout(layout));
     }
 }

@@ -5,7 +5,7 @@ use std::fs;
 use std::os::unix::fs::{DirBuilderExt, FileExt};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::mpsc::channel;
+use std::sync::mpsc::sync_channel;
 use std::thread;
 
 use paxos_actors::NodeSettings;
@@ -14,6 +14,7 @@ use paxos_tests::processes::cluster::{copy, path_text};
 use paxos_tests::processes::output::run_app;
 use paxos_tests::processes::process::counter_command;
 use paxos_tests::processes::{Cluster, Load, Process, RoleLayout, until};
+use paxos_tests::{repetitions, short_or_full};
 use rustix::process::Signal;
 
 use crate::http_client::{status_of, text_of};
@@ -82,7 +83,8 @@ fn outputs_during_losses(app: &str, cluster: &mut Cluster, line: &[&str]) -> Vec
         run_app(app, line.iter().map(|word| word.replace("NUMBER", &number))).assert_ok().to_owned()
     };
     thread::scope(|scope| {
-        let (progress, acknowledged) = channel();
+        // Each command is a process, so clients without a limit would take a whole core.
+        let (progress, acknowledged) = sync_channel(short_or_full(6, 100));
         let start_client = move |_| {
             let progress = progress.clone();
             scope.spawn(move || {
@@ -159,28 +161,31 @@ fn witnesses_a_learner_and_a_read_replica_rejoin() {
 }
 
 #[test]
-fn a_chat_numbers_each_message_once_while_each_node_loses_its_disk() {
-    check_numbered_replies("chat", &["say", "tea", "hello"]);
+fn each_app_runs_each_command_once_while_each_node_loses_its_disk() {
+    for check in repetitions([check_keys, check_sqlite, check_chat, check_locks]) {
+        check();
+    }
 }
 
-#[test]
-fn a_lock_grants_each_token_once_while_each_node_loses_its_disk() {
-    let line = ["run", "x", "--ttl", "60s", "--", "printenv", "PAXOS_LOCK_TOKEN"];
-    check_numbered_replies("lock", &line);
-}
-
-#[test]
-fn the_store_of_keys_appends_once_while_each_node_loses_its_disk() {
+fn check_keys() {
     let cluster = started("disk_kv", RoleLayout::Combined);
     check_stored_numbers("disk_kv", cluster, &APPEND, &GET);
 }
 
-#[test]
-fn sqlite_updates_once_while_each_node_loses_its_disk() {
+fn check_sqlite() {
     let cluster = started("sql", RoleLayout::Combined);
     cluster.run(&["exec", "CREATE TABLE t (n)", "--timeout", "60s"]).assert_ok();
     let insert = ["exec", "INSERT INTO t VALUES (NUMBER)"];
     check_stored_numbers("sql", cluster, &insert, &["select", "SELECT group_concat(n) FROM t"]);
+}
+
+fn check_chat() {
+    check_numbered_replies("chat", &["say", "tea", "hello"]);
+}
+
+fn check_locks() {
+    let line = ["run", "x", "--ttl", "60s", "--", "printenv", "PAXOS_LOCK_TOKEN"];
+    check_numbered_replies("lock", &line);
 }
 
 #[test]
@@ -355,7 +360,7 @@ fn damage_database(folder: &Path, has_tables: bool) {
 #[test]
 fn a_node_with_a_damaged_database_rejoins() {
     let sql = (["exec", "CREATE TABLE t AS SELECT 'NUMBER' AS n"], ["select", "SELECT n FROM t"]);
-    for (app, (write, read)) in [("sql", sql), ("disk_kv", (APPEND, GET))] {
+    for (app, (write, read)) in repetitions([("sql", sql), ("disk_kv", (APPEND, GET))]) {
         let mut cluster = started(app, RoleLayout::Combined);
         cluster.run_as_admin(&write).assert_ok();
         cluster.run_as_admin(&["snapshot", "now"]).assert_ok();

@@ -7,6 +7,7 @@ use std::path::Path;
 use paxos_tests::processes::binary::app;
 use paxos_tests::processes::cluster::path_text;
 use paxos_tests::processes::{Cluster, CommandOutput, run};
+use paxos_tests::repetitions;
 use serde_json::{Value, json};
 
 fn check_history(arguments: &[&Path]) -> CommandOutput {
@@ -58,7 +59,7 @@ fn torture_kills_leaders_and_its_history_is_linearizable() {
 
 #[test]
 fn torture_loses_nothing_under_every_failure_detector() {
-    for detector in ["phi", "fixed"] {
+    for detector in repetitions(["phi", "fixed"]) {
         let line = ["torture", "--clients", "2", "--ops", "100", "--kill-leader-every", "1s"];
         let policy = ["--policy", detector];
         let torture = run([&line[..], &policy].concat());

@@ -17,6 +17,7 @@ use paxos_simulator::simulation::{
     AnyRole, Comparison, NoPlantedBug, Plan, PlantedBug, Service, Services, WatchQuery, run,
     run_with, run_with_bug,
 };
+use paxos_tests::repetitions;
 
 /// A plant that counts its calls and changes nothing.
 #[derive(Debug, Default)]
@@ -80,7 +81,7 @@ impl PlantedBug for Idle {
 #[test]
 fn a_plant_that_does_nothing_changes_no_run() {
     let mut snapshots = 0;
-    for seed in [1, 7, 42] {
+    for seed in repetitions([1, 7, 42]) {
         let mut idle = Idle::default();
         let planted = run_with_bug(seed, |plan| plan, &mut idle);
         assert_eq!(planted.unwrap(), run(seed).unwrap(), "seed {seed}");

@@ -10,6 +10,7 @@ use disk_kv::{Store, StoreCommand, StoreConfig, StoreQuery, StoreReply};
 use paxos_actors::{Context, DiskStateMachine, OnDisk};
 use paxos_test_stores::disk_counters::{DiskCounters, TIMER};
 use paxos_testkit::{FindingKind, Local, Random, check, cluster};
+use paxos_tests::short_or_full;
 
 /// A store with a planted bug. If `EAGER`, each command is committed at once, with the old
 /// position. Otherwise, a view shows the newest commit.
@@ -106,7 +107,11 @@ fn counters_with_a_timer_pass_the_check() {
         name: [TIMER, "hits"][random.below(2) as usize].to_owned(),
         by: 1,
     };
-    check::<OnDisk<DiskCounters>>().commands(increment).seeds(0..3).steps(30).run();
+    check::<OnDisk<DiskCounters>>()
+        .commands(increment)
+        .seeds(0..short_or_full(1, 3))
+        .steps(30)
+        .run();
 }
 
 #[test]

@@ -11,6 +11,7 @@ use std::time::Duration;
 use paxos_core::{Member, MemberRole, Membership, NodeId, ReadLevel, Rejection};
 use paxos_machines::{ClusterSpec, NoCheckers, VirtualCluster, node_address};
 use paxos_net::{Client, ClientError};
+use paxos_tests::repetitions;
 use paxos_virtual::{
     Cluster, CounterKind, LinkProfile, PaddedAdd, PaddedSum, Printed, Setup, Trace, address_of,
     address_of_client, in_virtual_time,
@@ -271,7 +272,7 @@ fn direct_and_relayed_attempts_share_one_count() {
 fn a_query_survives_one_death_among_other_faults() {
     use Fault::{Death, Partition, Pause, Stop};
     for other in [Stop, Pause, Partition] {
-        for (setup, via) in [(voters(5), None), (with_witnesses(), Some(NodeId(1)))] {
+        for (setup, via) in repetitions([(voters(5), None), (with_witnesses(), Some(NodeId(1)))]) {
             // A leader that stops in order still answers the relays that it has.
             let faults: &[_] = if other == Stop { &[Death, Stop] } else { &[other, Death, other] };
             run(&setup, 10 * MS, async |cluster| {

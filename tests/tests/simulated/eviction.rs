@@ -10,6 +10,7 @@ use paxos_machines::{
 };
 use paxos_net::Symptom;
 use paxos_simulator::simulation::{Plan, Sum, run_with};
+use paxos_tests::short_or_full;
 use paxos_virtual::{PaddedAdd, PaddedSum};
 use tokio::time::sleep;
 
@@ -136,6 +137,7 @@ fn seeds_with_faults_read_promises_from_disk() {
     let change = |plan: Plan| {
         Plan { framework: FrameworkVersion::LATEST, ..plan.with_usual_faults() }.with_eviction()
     };
-    let pages = (0..8).map(|seed| run_with(seed, change).unwrap().counts.promises_from_disk);
+    let pages = (0..short_or_full(2, 8))
+        .map(|seed| run_with(seed, change).unwrap().counts.promises_from_disk);
     assert!(pages.sum::<u64>() > 0);
 }

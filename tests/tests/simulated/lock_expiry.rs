@@ -9,6 +9,7 @@ use paxos_machines::{
     ClusterSpec, LinkProfile, NoCheckers, Printed, Trace, VirtualCluster, in_virtual_time,
     node_address,
 };
+use paxos_tests::repetitions;
 use tokio::time::Instant;
 
 const TTL: Duration = Duration::from_secs(1);
@@ -48,7 +49,7 @@ async fn time_until_expiry(leadership: Duration) -> Duration {
 
 #[test]
 fn a_dead_holder_expires_within_twice_its_ttl_under_short_leaders() {
-    for millis in [40, 90, 140] {
+    for millis in repetitions([140, 90, 40]) {
         let time = in_virtual_time(time_until_expiry(Duration::from_millis(millis)));
         assert!((TTL..=2 * TTL).contains(&time), "{time:?} under leaders of {millis} ms");
     }

@@ -9,6 +9,7 @@ use paxos_machines::{
     node_address,
 };
 use paxos_simulator::simulation::{Counts, LateFaults, Plan, Situation, Sum, run_with};
+use paxos_tests::repetitions;
 use tokio::time::{Instant, sleep};
 
 const ONE: NodeId = NodeId(1);
@@ -82,11 +83,11 @@ async fn fork(cluster: &mut VirtualCluster, later: usize) {
 fn proc11_complete_nodes_keep_the_last_good_copy() {
     let (near, far) = (Duration::from_millis(1), Duration::from_millis(200));
     // The log of the other side is shorter than that of node 1, or longer and trimmed.
-    for (seed, third, round_trip, later) in [
+    for (seed, third, round_trip, later) in repetitions([
         (1, MemberRole::Voter, near, 1),
         (2, MemberRole::Voter, far, 30),
         (3, MemberRole::Witness, near, 30),
-    ] {
+    ]) {
         in_virtual_time(async {
             let mut cluster = cluster(seed, third, round_trip);
             fork(&mut cluster, later).await;

@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 use paxos_actors::NodeStep;
 use paxos_core::{ElectionMessage, Message, Random};
 use paxos_simulator::simulation::{Counts, Plan, Sum, run_with};
+use paxos_tests::short_or_full;
 use paxos_virtual::{Cluster, Printed, Trace, in_virtual_time};
 use tokio::time::{Instant, sleep};
 
@@ -16,8 +17,9 @@ const MS: Duration = Duration::from_millis(1);
 
 #[test]
 fn planned_steps_cause_short_outages_while_nodes_are_down_or_have_just_started() {
-    let counts = run_planned_steps(30);
-    assert!(counts.planned_steps > 10, "{counts:?}");
+    let seeds = short_or_full(6, 30);
+    let counts = run_planned_steps(seeds);
+    assert!(counts.planned_steps > seeds / 3, "{counts:?}");
 }
 
 #[test]
@@ -39,7 +41,7 @@ fn run_planned_steps(seeds: u64) -> Counts {
 
 #[test]
 fn a_stall_during_the_shutdown_of_a_leader_adds_at_most_100_ms() {
-    shut_down_leaders(20, 400 * MS);
+    shut_down_leaders(short_or_full(4, 20), 400 * MS);
 }
 
 /// These stalls outlast the usual timeout of a campaign by far.

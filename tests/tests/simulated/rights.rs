@@ -16,6 +16,7 @@ use paxos_core::{
 };
 use paxos_net::{ClientError, ClientOf, WatchError};
 use paxos_sqlite::{QueryContext, SqlReader, SqlService, SqlStore, SqlTransaction, params};
+use paxos_tests::short_or_full;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout_at};
 
@@ -288,7 +289,7 @@ fn check_seeds<S: AuditedChat>(count: u64) {
 
 #[test]
 fn no_caller_is_served_in_a_state_in_which_it_lacks_the_right() {
-    check_seeds::<Audited>(2);
+    check_seeds::<Audited>(short_or_full(1, 2));
 }
 
 #[test]

@@ -15,6 +15,7 @@ use paxos_simulator::simulation::{
     AdaptationCounts, Counts, FAULT_KINDS, FaultKind, FaultRate, PROGRESS_WITHIN, Plan, PlantedBug,
     ROUND_TRIP_MAX, Report, Service, Settings, Situation, run, run_traced, run_with, run_with_bug,
 };
+use paxos_tests::{repetitions, short_or_full};
 
 /// Number of seeds in the long sweep.
 const SEEDS: u64 = 200;
@@ -53,8 +54,8 @@ fn all(change: impl Fn(Plan) -> Plan + Sync) -> Result<Vec<Report>, Vec<String>>
 }
 
 #[test]
-fn twenty_seeds_pass_all_checks() {
-    for seed in 0..20 {
+fn the_first_seeds_pass_all_checks() {
+    for seed in 0..short_or_full(3, 20) {
         let report = passing(seed, Plan::with_usual_faults);
         assert!(report.answered >= 100, "only {} commands: {report:?}", report.answered);
     }
@@ -109,7 +110,7 @@ fn clusters_with_mixed_frameworks_go_back_and_then_switch() {
 
 #[test]
 fn the_same_seed_gives_the_same_trace() {
-    for seed in [1, 7, 42] {
+    for seed in repetitions([1, 7, 42]) {
         assert_eq!(run(seed), run(seed), "seed {seed}");
     }
     assert_ne!(run(1).unwrap().hash, run(2).unwrap().hash);

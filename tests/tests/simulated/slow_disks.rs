@@ -12,6 +12,7 @@ use paxos_actors::NodeStep;
 use paxos_core::{AcceptorMessage, Ballot, ElectionPolicy, Message, NodeId};
 use paxos_net::ClientConfig;
 use paxos_simulator::simulation::Sum;
+use paxos_tests::repetitions;
 use paxos_virtual::{Cluster, LinkProfile, Printed, Setup, Trace, in_virtual_time};
 use tokio::time::{Instant, sleep};
 
@@ -212,7 +213,7 @@ fn ballots_of_failover(case: &Case, syncs: &Range<Duration>) -> usize {
 
 #[test]
 fn a_failover_with_slow_syncs_needs_at_most_three_ballots() {
-    for (seed, policy) in (1..).zip(POLICIES) {
+    for (seed, policy) in repetitions((1..).zip(POLICIES)) {
         let ballots = ballots_of_failover(&Case { policy, seed, ..NEAR }, &millis(1400, 1600));
         assert!(ballots <= 3, "{policy}: {ballots} ballots");
     }

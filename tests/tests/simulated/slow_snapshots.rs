@@ -7,6 +7,7 @@ use paxos_core::{NodeId, Random, ReadLevel};
 use paxos_machines::{FaultKind, FaultPlan};
 use paxos_simulator::checkers::counter_history::{self, Action, Call};
 use paxos_simulator::checkers::stale_reads;
+use paxos_tests::short_or_full;
 use paxos_virtual::{
     Clients, Cluster, Conditions, CounterKind, FaultCounts, FaultInjector, PaddedAdd, PaddedSum,
     Printed, Setup, Trace, in_virtual_time,
@@ -156,7 +157,7 @@ fn check_histories(seeds: Range<u64>) {
 
 #[test]
 fn relayed_reads_are_linearizable_under_faults() {
-    check_histories(0..2);
+    check_histories(0..short_or_full(1, 2));
 }
 
 #[test]

@@ -12,6 +12,7 @@ use paxos_net::protocol::Refused;
 use paxos_net::{Client, ClientError};
 use paxos_simulator::simulation::Sum;
 use paxos_tests::processes::Machine;
+use paxos_tests::short_or_full;
 use paxos_virtual::{Cluster, Printed, Trace, in_virtual_time, run};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -214,6 +215,7 @@ fn a_leader_with_a_stalled_disk_is_replaced_and_votes_again_later() {
             while since.elapsed() < Duration::from_secs(seconds) {
                 sum += 1;
                 assert_eq!(add(&client, 1).await, sum);
+                sleep(Duration::from_millis(short_or_full(50, 0))).await;
             }
         };
         add_for(5).await;

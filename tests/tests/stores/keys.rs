@@ -9,7 +9,7 @@ use paxos_core::Random;
 use paxos_kv::{KEY_MAX, KvReader, KvService, KvStore, KvTransaction, QueryContext};
 use paxos_testkit::{check, cluster};
 use paxos_tests::processes::until;
-use paxos_tests::repetitions;
+use paxos_tests::{repetitions, short_or_full};
 
 use crate::bare_store::BareStore;
 
@@ -272,12 +272,12 @@ fn the_store_passes_the_test_kit() {
     check::<Service>()
         .commands(|random, _| command(random))
         .queries(|_, _| ALL)
-        .seeds(0..2)
+        .seeds(0..short_or_full(1, 2))
         .steps(20)
         .run();
     let step = async move |client: &paxos_net::Client, random: &mut Random| {
         client.execute_as::<Service>(&command(random)).await.ok();
         client.query_as::<Service>(&ALL, paxos_core::ReadLevel::Linearizable).await.ok();
     };
-    cluster::<Service>().client(step).seeds(0..2).run();
+    cluster::<Service>().client(step).seeds(0..short_or_full(1, 2)).run();
 }

@@ -11,6 +11,7 @@ use paxos_sqlite::SqlStore;
 use paxos_sqlite::rusqlite::fallible_iterator::FallibleIterator;
 use paxos_sqlite::rusqlite::{self, Batch, Connection};
 use paxos_testkit::{check, cluster};
+use paxos_tests::short_or_full;
 use sql::{SqlReply, SqlText, SqlValue};
 
 use crate::bare_store::{BareSql, command, query, shown};
@@ -121,7 +122,7 @@ fn outcome(reply: Result<SqlReply, String>) -> Outcome {
 /// The second store commits, restarts and imports at other times than the first.
 #[test]
 fn stores_with_other_commits_agree_with_a_plain_sqlite() {
-    compare_stores(2);
+    compare_stores(short_or_full(1, 2));
 }
 
 #[test]

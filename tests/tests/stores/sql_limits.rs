@@ -5,6 +5,7 @@ use std::time::Duration;
 use paxos_actors::database::QueryContext;
 use paxos_actors::{AccessContext, Context, DiskStateMachine, ServiceRefusal, Time};
 use paxos_sqlite::{SqlConfig, SqlReader, SqlService, SqlStore, SqlTransaction, params};
+use paxos_tests::repetitions;
 use sql::{SqlCommand, SqlQuery, SqlReply, SqlText};
 
 use crate::bare_store::{BareSql, BareStore, query, refusal};
@@ -303,7 +304,7 @@ fn the_edge_of_a_limit_is_the_same_after_a_restart_and_an_import() {
         ),
     ];
     std::thread::scope(|scope| {
-        for sql in &statements {
+        for sql in repetitions(&statements) {
             scope.spawn(move || assert_same_edge(sql));
         }
     });

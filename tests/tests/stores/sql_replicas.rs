@@ -2,13 +2,14 @@
 
 use paxos_core::FrameworkVersion;
 use paxos_test_stores::sql_replicas::check_seed;
+use paxos_tests::repetitions;
 
 use crate::bare_store::{BareSql, list, numbers, query, shown};
 
 /// `sql-check seeds` runs more of them.
 #[test]
 fn warm_restarted_and_importing_stores_agree_on_odd_sql() {
-    for seed in 0..2 {
+    for seed in repetitions(0..2) {
         assert!(check_seed(seed, |text| println!("{text:.300}")) > 3);
     }
 }

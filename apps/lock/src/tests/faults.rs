@@ -4,6 +4,7 @@ use paxos_core::NodeId;
 use paxos_core::base::ids::Origin;
 use paxos_core::protocol::value::Value;
 
+use super::repetitions::short_or_full;
 use super::*;
 
 #[test]
@@ -152,7 +153,7 @@ fn change_membership(scenario: &mut Scenario) {
 #[test]
 fn f7_only_the_next_of_a_thousand_waiting_sessions_is_notified() {
     let mut scenario = Scenario::new();
-    let sessions: Vec<_> = (0..1_000).map(|_| scenario.open()).collect();
+    let sessions: Vec<_> = (0..short_or_full(100, 1_000)).map(|_| scenario.open()).collect();
     for session in &sessions {
         scenario.acquire(*session, "x").unwrap();
     }

@@ -4,6 +4,7 @@ use paxos_core::base::FrameworkVersion;
 use paxos_core::base::random::Random;
 use paxos_core::{Context, Slot};
 
+use super::repetitions::short_or_full;
 use super::*;
 use crate::{LockCommand, LockService};
 
@@ -210,7 +211,7 @@ fn ticks_follow_the_shortest_ttl_and_end_with_the_last_session() {
 /// Idle leaders stamp the log only when a timer asks for it, and end without a last stamp.
 #[test]
 fn a_dead_holder_expires_within_twice_its_ttl_of_time_with_a_leader() {
-    for seed in 0..300 {
+    for seed in 0..short_or_full(20, 300) {
         let shortest = if seed % 10 == 0 { 32_000 } else { SECOND };
         let mut random = Random::new(seed);
         let ttl = SECOND / 2 + random.below(20 * SECOND);

@@ -6,6 +6,7 @@ use paxos_core::{Ballot, LocalMessage, Message, NodeId, ProposerMessage, Random,
 
 use super::cluster::{Cluster, TicketState};
 use super::{SECONDS, elect, retransmit, with_x_in_flight};
+use crate::repetitions::short_or_full;
 
 #[test]
 fn s1_a_late_accept_with_a_lower_ballot_does_not_replace_a_value() {
@@ -310,7 +311,8 @@ fn s16_one_retransmission_replaces_lost_accepts() {
 #[test]
 fn s17_every_concurrent_proposal_gets_an_answer() {
     let (mut refused, mut replaced) = (0, 0);
-    for seed in 0..200 {
+    let seeds = short_or_full(20, 200);
+    for seed in 0..seeds {
         let mut random = Random::new(seed);
         let mut cluster = Cluster::with_elections(3);
         let mut tickets = Vec::new();
@@ -335,19 +337,19 @@ fn s17_every_concurrent_proposal_gets_an_answer() {
                 TicketState::Proposed(slot) => {
                     let held = cluster.chosen.get(&slot);
                     assert!(held.is_some(), "seed {seed}: {slot} has no chosen value");
-                    replaced += usize::from(!cluster.is_chosen(ticket));
+                    replaced += u64::from(!cluster.is_chosen(ticket));
                 }
                 other => panic!("seed {seed}: ticket {ticket} is still {other:?}"),
             }
         }
         assert_eq!(cluster.applied(1), cluster.applied(2), "seed {seed}");
     }
-    assert!(refused > 100 && replaced > 10, "{refused} refused, {replaced} replaced");
+    assert!(refused > seeds / 2 && replaced > seeds / 20, "{refused} refused, {replaced} replaced");
 }
 
 #[test]
 fn s18_repeated_late_and_reordered_messages_change_nothing() {
-    for seed in 0..50 {
+    for seed in 0..short_or_full(5, 50) {
         let mut random = Random::new(seed);
         let mut cluster = Cluster::with_elections(3);
         cluster.run_for(SECONDS / 5);

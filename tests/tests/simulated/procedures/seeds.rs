@@ -11,6 +11,7 @@ use paxos_core::MemberRole::{self, Learner, Voter, Witness};
 use paxos_core::{Membership, NodeId, Quorums, Random};
 use paxos_machines::{NODES_MAX, in_virtual_time, node_address};
 use paxos_net::client::StopRisk;
+use paxos_tests::short_or_full;
 use tokio::time::Instant;
 
 use super::operator::{Operator, spec};
@@ -33,7 +34,7 @@ type Tally = BTreeMap<&'static str, [u32; 2]>;
 
 #[test]
 fn allowed_operations_keep_the_cluster_serving_and_safe_ones_are_allowed() {
-    let tally = sweep(0..4);
+    let tally = sweep(0..short_or_full(2, 4));
     assert!(tally.values().any(|[allowed, _]| *allowed > 0), "{tally:?}");
     assert!(tally.values().any(|[_, refused]| *refused > 0), "{tally:?}");
 }

@@ -3,6 +3,7 @@
 use paxos_core::{FrameworkVersion, SnapshotSyncOptions};
 use paxos_simulator::simulation::cluster::Cluster;
 use paxos_simulator::simulation::{Plan, run_with};
+use paxos_tests::short_or_full;
 
 use super::{clusters_with, millis, seconds};
 
@@ -53,7 +54,7 @@ fn clus4_a_fetch_continues_after_its_peer_was_unreachable() {
 #[test]
 fn clus4_a_crashed_receiver_continues_with_the_synced_chunks() {
     let mut resumed = 0;
-    for seed in 0..20 {
+    for seed in 0..short_or_full(4, 20) {
         let mut cluster = fetching(seed);
         // The power of the receiver fails at random moments, and data that was not synced is lost.
         for _ in 0..3 {
@@ -121,6 +122,7 @@ fn seeds_with_faults_read_trimmed_slots_from_disk() {
     let change = |plan: Plan| {
         Plan { framework: FrameworkVersion::LATEST, ..plan.with_usual_faults() }.with_retained_log()
     };
-    let slots = (0..12).map(|seed| run_with(seed, change).unwrap().counts.slots_from_disk);
+    let slots = (0..short_or_full(3, 12))
+        .map(|seed| run_with(seed, change).unwrap().counts.slots_from_disk);
     assert!(slots.sum::<u64>() > 0);
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use paxos_core::ReadLevel;
 use paxos_simulator::simulation::Plan;
 use paxos_simulator::simulation::cluster::Cluster;
+use paxos_tests::short_or_full;
 
 use super::{millis, seconds};
 
@@ -56,11 +57,16 @@ fn s14_a_lease_is_renewed_under_load() {
     let leader = cluster.run_until_led();
     cluster.run_for(seconds(1));
     let read = cluster.lease_reads();
-    for _ in 0..1000 {
+    let steps = short_or_full(150, 1000);
+    for _ in 0..steps {
         cluster.run_for(millis(3));
         assert!(cluster.has_lease(leader), "at {:?}", cluster.now());
     }
-    assert!(cluster.lease_reads() > read + 1000, "{} reads by lease", cluster.lease_reads() - read);
+    assert!(
+        cluster.lease_reads() > read + steps,
+        "{} reads by lease",
+        cluster.lease_reads() - read
+    );
     cluster.finish();
 }
 
@@ -113,7 +119,8 @@ fn c7_proc4_lease_reads_are_stale_only_if_a_clock_exceeds_the_drift_bound() {
 #[test]
 fn c8_a_leader_that_is_paused_during_a_read_answers_no_stale_value() {
     let mut answered = 0;
-    for phase in 0..120 {
+    let step = short_or_full(10, 1);
+    for phase in (0..120).step_by(step) {
         let mut cluster = leased(millis(200));
         let old = cluster.run_until_led();
         cluster.run_for(seconds(1));
@@ -121,7 +128,7 @@ fn c8_a_leader_that_is_paused_during_a_read_answers_no_stale_value() {
         // answered.
         let read = cluster.read_at(old, ReadLevel::Lease);
         cluster.run_for(phase * Duration::from_micros(10));
-        answered += u64::from(cluster.is_answered(read));
+        answered += usize::from(cluster.is_answered(read));
         cluster.pause(old, seconds(2));
         await_other_leader(&mut cluster, old, seconds(2));
         cluster.run_until_more(5);
@@ -132,7 +139,8 @@ fn c8_a_leader_that_is_paused_during_a_read_answers_no_stale_value() {
         // The history check covers the results of all reads.
         cluster.finish();
     }
-    assert!((10..110).contains(&answered), "{answered} of 120 were answered before the pause");
+    let phases = answered * step;
+    assert!((10..110).contains(&phases), "{phases} of 120 were answered before the pause");
 }
 
 #[test]

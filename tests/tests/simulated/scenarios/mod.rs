@@ -22,8 +22,8 @@ use paxos_simulator::simulation::Plan;
 use paxos_simulator::simulation::cluster::Cluster;
 use paxos_tests::repetitions;
 
-/// A cluster for each election policy and seed; further seeds are [`repetitions`]. The output of a
-/// failed test ends with both.
+/// A cluster for each election policy and seed; all but the first are [`repetitions`]. The output
+/// of a failed test ends with both.
 fn clusters(voters: u64, seeds: Range<u64>) -> impl Iterator<Item = Cluster> {
     clusters_with(voters, seeds, |plan| plan)
 }
@@ -33,7 +33,7 @@ fn clusters_with(
     seeds: Range<u64>,
     change: fn(Plan) -> Plan,
 ) -> impl Iterator<Item = Cluster> {
-    POLICIES.into_iter().flat_map(move |policy| {
+    repetitions(POLICIES).flat_map(move |policy| {
         repetitions(seeds.clone()).map(move |seed| {
             println!("{voters} voters, {policy:?}, seed {seed}");
             Cluster::planned(voters, seed, |plan| change(plan.with_policy(&policy)))

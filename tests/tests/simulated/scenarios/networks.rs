@@ -4,6 +4,7 @@
 use paxos_core::ElectionOptions;
 use paxos_simulator::simulation::Plan;
 use paxos_simulator::simulation::cluster::Cluster;
+use paxos_tests::{repetitions, short_or_full};
 
 use super::{POLICIES, clusters, clusters_with, millis, seconds};
 
@@ -121,7 +122,7 @@ fn net5_a_slow_link_delays_only_its_own_node() {
 #[test]
 fn net8_a_flapping_link_causes_a_bounded_number_of_ballots() {
     let timeout = ElectionOptions::default().suspect_after;
-    for period in [timeout / 2, timeout, timeout * 2] {
+    for period in repetitions([timeout * 2, timeout, timeout / 2]) {
         for alone in [true, false] {
             for mut cluster in clusters(5, 1..2) {
                 let leader = cluster.run_until_led();
@@ -150,8 +151,10 @@ fn net8_a_flapping_link_causes_a_bounded_number_of_ballots() {
 
 #[test]
 fn net8_each_isolated_leader_costs_at_most_two_ballots() {
-    for rule in POLICIES {
-        let (mut answers, times, seeds) = (0, 60, 3);
+    for rule in repetitions(POLICIES) {
+        let mut answers = 0;
+        let times = 60;
+        let seeds = short_or_full(1, 3);
         for seed in 0..seeds {
             let mut cluster = Cluster::planned(5, seed, |plan| plan.with_policy(&rule));
             cluster.run_until_led();

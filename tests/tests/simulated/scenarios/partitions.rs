@@ -3,6 +3,7 @@
 use paxos_core::{ElectionOptions, ProposerOptions};
 use paxos_simulator::simulation::Plan;
 use paxos_simulator::simulation::cluster::Cluster;
+use paxos_tests::repetitions;
 
 use super::{clusters, clusters_with, millis, seconds};
 
@@ -193,7 +194,7 @@ fn net11_b15_three_nodes_in_a_line_change_their_leader_at_most_once() {
 
 #[test]
 fn net12_two_halves_with_one_common_node_agree_on_a_leader() {
-    for (voters, seed) in [(5, 1), (5, 2), (7, 3), (7, 4)] {
+    for (voters, seed) in repetitions([(5, 1), (5, 2), (7, 3), (7, 4)]) {
         for mut cluster in clusters(voters, seed..seed + 1) {
             let leader = cluster.run_until_led();
             let order = in_order_from(&cluster, leader);

@@ -171,7 +171,7 @@ fn proc2_a_leader_that_was_paused_steps_down_in_another_seed() {
 }
 
 fn pause_the_leader(seeds: Range<u64>) {
-    for pause in [millis(100), millis(400), seconds(2), seconds(10), seconds(60)] {
+    for pause in repetitions([seconds(2), millis(100), millis(400), seconds(10), seconds(60)]) {
         let paced = |plan| Plan { think_time: millis(60), ..plan };
         for mut cluster in clusters_with(3, seeds.clone(), paced) {
             let leader = cluster.run_until_led();

@@ -2,6 +2,7 @@
 
 use paxos_core::NodeId;
 use paxos_simulator::simulation::{Plan, Report, Settings, run_with};
+use paxos_tests::short_or_full;
 
 const SEEDS: u64 = 50;
 
@@ -52,7 +53,7 @@ fn s22_an_unreachable_node_stops_no_progress() {
 
 #[test]
 fn a_cluster_with_disks_slower_than_its_timeouts_elects_a_leader() {
-    for seed in 0..20 {
+    for seed in 0..short_or_full(2, 20) {
         let slow = |plan: Plan| {
             let plan = plan.with_slow_disks();
             let Settings { proposer, election, .. } = &plan.settings;
