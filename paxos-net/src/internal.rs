@@ -1,6 +1,6 @@
 //! Items that only the crates of this workspace need. They can change in any release.
 
-pub use crate::client::backup::{compare_history, forget_backups, known_addresses};
+pub use crate::client::backup::{add_member_addresses, compare_history, forget_backups};
 pub use crate::client::basis::SharedBasis;
 pub use crate::client::drops::read_failure;
 pub use crate::client::health::backups::{BACKUP_LAG_MAX, CLOCK_TOLERANCE};

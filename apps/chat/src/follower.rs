@@ -13,6 +13,7 @@ use tokio::time::sleep;
 use crate::client::history;
 use crate::cursor::{Cursor, OutOfOrder, RoomUpdate};
 use crate::machine::{ChatEvent, ChatService, topic_filters};
+use crate::node_ring::NodeRing;
 use crate::room::{RoomPage, Span};
 
 /// After this time without an event, the follower reads from the node to check that it still works.
@@ -64,17 +65,19 @@ pub enum FollowerEvent {
 
 /// Follows a room from a given message: it reads the existing messages from the state and then
 /// watches for events. It buffers at most one page of messages. [`Cursor`] ensures that each
-/// message is reported once and in order.
+/// message is reported once and in order. It learns of new, moved and removed members from its
+/// node.
 pub struct Follower {
     config: ClientConfig,
     room: String,
     start: Start,
-    /// The addresses of the nodes, and the index of the current one.
-    nodes: Vec<String>,
-    place: usize,
+    nodes: NodeRing,
     client: Client,
     /// Consecutive failures of nodes.
     failures: usize,
+    /// A refusal among these failures. Another program may have taken over the address of a removed
+    /// node, so it counts only if no other node works.
+    refusal: Option<ClientError>,
     /// The position in the room; `None` until the first message is known.
     cursor: Option<Cursor>,
     /// Receives events once the cursor has caught up.
@@ -92,19 +95,9 @@ impl Follower {
     /// # Errors
     /// If the configuration is invalid.
     pub fn new(config: ClientConfig, room: &str, start: Start) -> Result<Self, ClientError> {
-        let mut nodes: Vec<_> = config.nodes.values().cloned().collect();
-        let first = match &config.via {
-            Some(via) => nodes.iter().position(|place| place == via),
-            // Spreads followers over the nodes. Without random numbers, all start at the same one.
-            None => Some(getrandom::u32().unwrap_or(0) as usize % nodes.len().max(1)),
-        };
-        nodes.rotate_left(first.unwrap_or(0));
-        let mut config = config;
-        config.timeout = REQUEST_TIMEOUT;
-        if config.via.is_none() {
-            config.via = nodes.first().cloned();
-        }
-        let client = connect(&config)?;
+        let config = ClientConfig { timeout: REQUEST_TIMEOUT, ..config };
+        let nodes = NodeRing::new(&config.nodes, config.via.as_deref())?;
+        let client = connect(nodes.pin(&config))?;
         client.check_service::<ChatService>()?;
         let watcher = watch(&client, room, Slot(0));
         Ok(Follower {
@@ -112,10 +105,10 @@ impl Follower {
             room: room.to_owned(),
             start,
             nodes,
-            place: 0,
             client,
             watcher,
             failures: 0,
+            refusal: None,
             cursor: match start {
                 Start::At(id) => Some(Cursor::before(id)),
                 Start::Newest(_) => None,
@@ -128,7 +121,7 @@ impl Follower {
 
     /// The address of the current node.
     pub fn node(&self) -> &str {
-        &self.nodes[self.place]
+        self.nodes.address()
     }
 
     /// Waits for the next message or report. Cancel safe: dropping the future loses nothing.
@@ -144,8 +137,16 @@ impl Follower {
                 return Ok(note);
             }
             match self.listen().await {
-                Ok(None) => self.failures = 0,
+                Ok(None) => {
+                    self.failures = 0;
+                    self.refusal = None;
+                }
                 Ok(Some(why)) => self.move_to_next_node(why).await?,
+                Err(error @ (ClientError::Certificate(_) | ClientError::OtherService { .. })) => {
+                    let why = error.to_string();
+                    self.refusal = Some(error);
+                    self.move_to_next_node(why).await?;
+                }
                 Err(error) if !error.may_be_temporary() => return Err(error),
                 Err(error) => self.move_to_next_node(error.to_string()).await?,
             }
@@ -228,27 +229,31 @@ impl Follower {
     /// Moves to the next node, after a delay if all nodes have failed.
     async fn move_to_next_node(&mut self, why: String) -> Result<(), ClientError> {
         self.failures += 1;
+        let (first_slot, members) = self.client.member_addresses();
+        self.nodes.set_members(first_slot, members);
         if self.failures.is_multiple_of(self.nodes.len()) {
+            if let Some(refusal) = self.refusal.take() {
+                return Err(refusal);
+            }
             sleep(RETRY_DELAY).await;
         }
         let from = self.node().to_owned();
-        self.place = (self.place + 1) % self.nodes.len();
+        self.nodes.advance();
         let to = self.node().to_owned();
-        self.config.via = Some(to.clone());
-        self.client = connect(&self.config)?;
+        self.client = connect(self.nodes.pin(&self.config))?;
         if let Some(cursor) = &mut self.cursor {
             cursor.lag();
         }
         self.reported_caught_up = false;
-        if self.nodes.len() > 1 {
+        if from != to {
             self.notes.push_back(FollowerEvent::Moved { from, to, why });
         }
         Ok(())
     }
 }
 
-fn connect(config: &ClientConfig) -> Result<Client, ClientError> {
-    Ok(Client::new(config.clone())?.with_adaptive_timeout(REQUEST_ROUND_TRIPS))
+fn connect(config: ClientConfig) -> Result<Client, ClientError> {
+    Ok(Client::new(config)?.with_adaptive_timeout(REQUEST_ROUND_TRIPS))
 }
 
 /// The result of waiting for an event.

@@ -22,6 +22,7 @@ pub mod load;
 pub mod machine;
 pub mod members;
 pub mod message;
+mod node_ring;
 pub mod room;
 
 pub use machine::{

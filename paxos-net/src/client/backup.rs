@@ -139,7 +139,8 @@ pub async fn forget_backups(client: &Client, node: NodeId) -> Result<Vec<u64>, C
     }
 }
 
-/// The nodes of the configuration of a client, and those of which it has learned since.
-pub fn known_addresses(client: &Client) -> BTreeMap<NodeId, String> {
-    client.inner.nodes.addresses()
+/// Gives a client the [`Client::member_addresses`] of another one. It tries them in addition to
+/// those of its configuration.
+pub fn add_member_addresses(client: &Client, from: Slot, addresses: &BTreeMap<NodeId, String>) {
+    client.inner.nodes.add_addresses(from, addresses);
 }

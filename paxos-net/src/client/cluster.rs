@@ -112,6 +112,13 @@ impl Client {
         }
     }
 
+    /// The first slot of the newest membership that this client has heard of, and the address of
+    /// each member. This sends no request: a node sends the addresses when the client connects, and
+    /// after each change. There are none before the first connection.
+    pub fn member_addresses(&self) -> (Slot, BTreeMap<NodeId, String>) {
+        self.inner.nodes.received_addresses()
+    }
+
     /// Changes the membership, and returns the first slot that the new one governs. Needs an
     /// admin's certificate.
     ///

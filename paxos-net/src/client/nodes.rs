@@ -82,6 +82,12 @@ impl Nodes {
         self.known.lock().clone()
     }
 
+    /// The newest addresses that a node has sent, and the first slot of their membership.
+    pub(super) fn received_addresses(&self) -> (Slot, BTreeMap<NodeId, String>) {
+        self.apply_addresses();
+        self.received.lock().clone()
+    }
+
     /// The nodes that the client may call: all nodes, or the one that it is pinned to.
     pub(crate) fn callable(&self) -> Vec<NodeId> {
         self.apply_addresses();
@@ -207,7 +213,7 @@ impl Nodes {
 
     /// Applies the latest addresses that a node has sent. Nodes that are not in the list were
     /// removed.
-    fn apply_addresses(&self) {
+    pub(super) fn apply_addresses(&self) {
         let (from, addresses) = {
             let mut latest = self.dialer.latest_addresses.lock();
             let Some(addresses) = latest.1.take() else { return };

@@ -79,6 +79,8 @@ impl ClusterObserver {
     }
 
     async fn ask_nodes(&mut self) -> ClusterHealth {
+        // A client that is pinned to a node would learn of new members only in a call.
+        self.client.inner.nodes.apply_addresses();
         let addresses = self.client.inner.nodes.addresses();
         let mut asked = JoinSet::new();
         for number in addresses.keys().copied() {

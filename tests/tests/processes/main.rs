@@ -32,6 +32,7 @@ mod lease;
 mod lock_answers;
 mod lock_options;
 mod locks;
+mod long_commands;
 mod long_statements;
 mod lost_files;
 mod members;

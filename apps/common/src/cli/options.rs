@@ -1,6 +1,5 @@
 //! Options that select a cluster, a client certificate and a read guarantee.
 
-use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::io;
 use std::path::PathBuf;
@@ -273,18 +272,7 @@ impl Common {
         &self,
         command: impl AsyncFnOnce(&Client) -> anyhow::Result<T>,
     ) -> anyhow::Result<T> {
-        self.with_client_at(BTreeMap::new(), command)
-    }
-
-    /// Like [`Common::with_client`], with further nodes beside those of the cluster file.
-    pub(crate) fn with_client_at<T>(
-        &self,
-        mut nodes: BTreeMap<NodeId, String>,
-        command: impl AsyncFnOnce(&Client) -> anyhow::Result<T>,
-    ) -> anyhow::Result<T> {
-        let mut config = self.checked_config()?;
-        nodes.append(&mut config.nodes);
-        config.nodes = nodes;
+        let config = self.checked_config()?;
         let command = async |client: &Client| {
             command(&client.clone().with_adaptive_timeout(self.timeout_round_trips())).await
         };

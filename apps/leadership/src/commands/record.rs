@@ -15,8 +15,8 @@ use paxos_app::stderr;
 use paxos_core::{NodeId, Time};
 use paxos_net::{Client, ClientError, HeartbeatPage, ReceivedHeartbeat};
 use tokio::sync::mpsc;
-use tokio::task::JoinSet;
-use tokio::time::sleep;
+use tokio::task::{AbortHandle, JoinSet};
+use tokio::time::{interval, sleep};
 
 use crate::statistics::millis;
 
@@ -34,7 +34,7 @@ Examples:
 /// Record the heartbeats between the nodes of a running cluster, for `replay`
 ///
 /// Each node reports when the heartbeats of its peers have arrived, so the link from this host adds
-/// no error. Ctrl-C ends the recording early, and keeps it.
+/// no error. New members join the recording. Ctrl-C ends it early, and keeps it.
 #[derive(Args)]
 #[command(after_help = EXAMPLES)]
 pub struct RecordTrace {
@@ -58,11 +58,11 @@ impl RecordTrace {
             let text = "a recording needs a cluster of two or more nodes, and no --via";
             return Err(Fault::usage(text).into());
         }
-        let nodes: Vec<_> = config.nodes.keys().copied().collect();
+        let nodes = config.nodes.into_keys().collect();
         let mut recording = Recording::new(self.open()?);
         let done = self
             .common
-            .with_client(async |client| self.record(client, &nodes, &mut recording).await);
+            .with_client(async |client| self.record(client, nodes, &mut recording).await);
         if recording.count == 0 {
             if let Some(path) = &self.out {
                 std::fs::remove_file(path).ok();
@@ -84,18 +84,26 @@ impl RecordTrace {
     async fn record(
         &self,
         client: &Client,
-        nodes: &[NodeId],
+        mut nodes: BTreeSet<NodeId>,
         recording: &mut Recording<impl Write>,
     ) -> anyhow::Result<()> {
         let (sender, mut answers) = mpsc::channel(nodes.len());
-        let _polls: JoinSet<()> =
-            nodes.iter().map(|node| poll(client.clone(), *node, sender.clone())).collect();
+        let mut polls = NodePolls::default();
+        let mut checks = interval(POLL_INTERVAL);
         let mut signals = Signals::catch()?;
         let mut failed = BTreeSet::new();
         let mut end = std::pin::pin!(sleep(self.duration));
         loop {
             let answer = tokio::select! {
                 Some(answer) = answers.recv() => answer,
+                _ = checks.tick() => {
+                    let (_, members) = client.member_addresses();
+                    if !members.is_empty() {
+                        nodes = members.into_keys().collect();
+                    }
+                    polls.set_nodes(&nodes, client, &sender);
+                    continue;
+                }
                 _ = signals.next() => return Ok(()),
                 () = &mut end => return Ok(()),
             };
@@ -105,13 +113,38 @@ impl RecordTrace {
                     recording.add(node, &page)?;
                 }
                 (node, Err(error)) if failed.insert(node) => {
-                    if failed.len() == nodes.len() && recording.count == 0 {
+                    if failed.is_superset(&nodes) && recording.count == 0 {
                         return Err(error.into());
                     }
                     stderr::write(format!("{node} is left out until it answers: {error}\n"));
                 }
                 (_, Err(_)) => {}
             }
+        }
+    }
+}
+
+/// One task for each member, which asks it for its heartbeats.
+#[derive(Default)]
+struct NodePolls {
+    tasks: JoinSet<()>,
+    nodes: BTreeMap<NodeId, AbortHandle>,
+}
+
+impl NodePolls {
+    fn set_nodes(
+        &mut self,
+        nodes: &BTreeSet<NodeId>,
+        client: &Client,
+        answers: &mpsc::Sender<Answer>,
+    ) {
+        for (_, task) in self.nodes.iter().filter(|(node, _)| !nodes.contains(node)) {
+            task.abort();
+        }
+        self.nodes.retain(|node, _| nodes.contains(node));
+        for &node in nodes {
+            let start = || self.tasks.spawn(poll(client.clone(), node, answers.clone()));
+            self.nodes.entry(node).or_insert_with(start);
         }
     }
 }

@@ -10,7 +10,7 @@ use paxos_core::Slot;
 use paxos_core::internal::HistoryMark;
 use paxos_core::service::replica::LogCursor;
 use paxos_net::Client;
-use paxos_net::internal::known_addresses;
+use paxos_net::internal::add_member_addresses;
 use tokio::sync::oneshot;
 
 use super::retention::{BaseAge, oldest_needed};
@@ -45,14 +45,16 @@ pub(super) struct BaseSource {
 
 impl BaseSource {
     /// Starts a download from the nodes that `client` knows: all those of the cluster file may have
-    /// been replaced. It gives the end of a base that covers at least the slots below `stored`.
+    /// been replaced or moved. It gives the end of a base that covers the slots below `stored`.
     pub(super) fn start(&self, client: &Client, stored: Slot) -> io::Result<BaseJob<Slot>> {
         let BaseSource { common, download, file } = self.clone();
-        let nodes = known_addresses(client);
+        let (from, addresses) = client.member_addresses();
         spawn(move || {
             let spool = || Spool::create(&file);
-            let copied =
-                common.with_client_at(nodes, async |client| download.run(client, &spool).await);
+            let copied = common.with_client(async |client| {
+                add_member_addresses(client, from, &addresses);
+                download.run(client, &spool).await
+            });
             // On a full disk, the log needs that space.
             let (manifest, copy) = copied.inspect_err(|_| drop(std::fs::remove_file(&file)))?;
             copy.sync()?;
