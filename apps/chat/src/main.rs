@@ -70,17 +70,20 @@ fn program() -> Program<ChatService> {
 
 fn main() -> ExitCode {
     paxos_allocator::keep_freed_memory();
-    program().run_with(|command, output| match command {
-        Command::Say(say) => say.run(output),
-        Command::Tail(tail) => tail.run(output),
-        Command::History(history) => history.run(output),
-        Command::Rooms(rooms) => rooms.run(output),
-        Command::Delete(delete) => delete.run(output),
-        Command::Invite(change) => change.run(true, output),
-        Command::Remove(change) => change.run(false, output),
-        Command::Who(who) => who.run(output),
-        Command::Verify(verify) => verify.run(output),
-        Command::Demo => demo::run(output),
+    program().run_with(|command, output| {
+        let exit = match command {
+            Command::Say(say) => return say.run(output),
+            Command::Tail(tail) => tail.run(output),
+            Command::History(history) => history.run(output),
+            Command::Rooms(rooms) => rooms.run(output),
+            Command::Delete(delete) => delete.run(output),
+            Command::Invite(change) => change.run(true, output),
+            Command::Remove(change) => change.run(false, output),
+            Command::Who(who) => who.run(output),
+            Command::Verify(verify) => verify.run(output),
+            Command::Demo => demo::run(output),
+        };
+        exit.map(ExitCode::from)
     })
 }
 

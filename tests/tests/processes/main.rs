@@ -12,6 +12,7 @@ mod backups;
 mod callers;
 mod certificates;
 mod chat;
+mod chat_input;
 mod command_line;
 mod compiler_messages;
 mod database;

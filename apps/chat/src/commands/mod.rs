@@ -7,5 +7,6 @@ pub mod membership;
 pub mod rooms;
 pub mod say;
 pub mod shared;
+pub mod stdin_lines;
 pub mod tail;
 pub mod verify;

@@ -9,6 +9,7 @@ use chat::machine::check_name;
 use paxos_app::escape::is_unsafe;
 use paxos_app::exit::{Exit, Fault};
 use paxos_app::output::Output;
+use paxos_app::stderr;
 use paxos_app::timestamp::{rfc3339, time_of_day};
 use paxos_net::client::{Read, ReadSource};
 use serde::Serialize;
@@ -82,6 +83,11 @@ pub fn print_caught_up(output: &Output, room: &str, newest: Read<u64>) -> std::i
     let Read { answer: caught_up_to, source } = newest;
     let text = format!("caught up to #{caught_up_to}; {source}");
     output.note(text, &CaughtUp { room, caught_up_to, source })
+}
+
+/// Reports a loss of input on stderr, also with `--quiet`.
+pub fn warn(text: String) {
+    stderr::write(format!("warning: {}\n", escaped(&text)));
 }
 
 /// The error for a room without messages.
