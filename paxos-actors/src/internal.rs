@@ -7,6 +7,7 @@ pub use crate::database::hook_failures::FailedHook;
 pub use crate::database::progress::report_progress;
 pub use crate::database::reader::limit_of_rule;
 pub use crate::database::scratch::ScratchSpace;
+pub use crate::database::state_machine::PlainFileCounts;
 #[cfg(feature = "http")]
 pub use crate::http::{event_id::reprint_event_id, token::tokens_in};
 pub use crate::log::error::LOST_DATA_ADVICE;

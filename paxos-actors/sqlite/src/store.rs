@@ -8,7 +8,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use paxos_actors::database::{DatabaseReader, QueryContext, QueryLimits, SyncCallback};
-use paxos_actors::internal::{ScratchSpace, limit_of_rule};
+use paxos_actors::internal::{PlainFileCounts, ScratchSpace, limit_of_rule};
 use paxos_actors::service::{SessionId, Slot};
 use paxos_actors::{
     Access, AccessContext, Context, DiskStateMachine, Encoding, ServiceRefusal, Time,
@@ -343,6 +343,14 @@ impl<S: SqlService> DiskStateMachine for SqlStore<S> {
     }
 
     fn read_plain_file(&mut self, file: &Path, version: Option<u32>) -> io::Result<()> {
+        self.read_and_count_plain_file(file, version).map(drop)
+    }
+
+    fn read_and_count_plain_file(
+        &mut self,
+        file: &Path,
+        version: Option<u32>,
+    ) -> io::Result<Option<PlainFileCounts>> {
         let newest = S::VERSION;
         let version = version.or(S::FILE_VERSION).filter(|version| (1..=newest).contains(version));
         let version = version.ok_or_else(|| {
@@ -353,9 +361,10 @@ impl<S: SqlService> DiskStateMachine for SqlStore<S> {
         })?;
         let expected = self.schema_of(version)?;
         let writer = self.writer.get_mut();
-        plain::read(file, &expected, writer, &self.readers.file)?;
+        let counts = plain::read(file, &expected, writer, &self.readers.file)?;
         writer.position.version = version;
-        self.migrate_offline(S::VERSION)
+        self.migrate_offline(S::VERSION)?;
+        Ok(Some(counts))
     }
 
     fn write_plain_file(self, file: &Path) -> io::Result<()> {

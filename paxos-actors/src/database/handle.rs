@@ -14,7 +14,7 @@ use super::hook_failures::{FailedHook, HookFailures};
 use super::reader::DatabaseReader;
 use super::refusal::ServiceRefusal;
 use super::scratch::ScratchSpace;
-use super::state_machine::{DiskStateMachine, SyncCallback};
+use super::state_machine::{DiskStateMachine, PlainFileCounts, SyncCallback};
 
 /// Distinguishes [`StoredState`] from the snapshot of a service in memory.
 const MAGIC: &[u8] = b"on disk\x01";
@@ -96,7 +96,11 @@ pub(crate) trait AnyDatabase: Any + Send {
     fn is_outdated(&self) -> bool;
     fn spare_copies(&self) -> u64;
     fn readable_data(&self) -> io::Result<Option<serde_json::Value>>;
-    fn read_plain_file(&mut self, file: &Path, version: Option<u32>) -> io::Result<()>;
+    fn read_plain_file(
+        &mut self,
+        file: &Path,
+        version: Option<u32>,
+    ) -> io::Result<Option<PlainFileCounts>>;
     fn write_plain_file(self: Box<Self>, file: &Path) -> io::Result<()>;
 }
 
@@ -433,8 +437,12 @@ impl<D: DiskStateMachine> AnyDatabase for D {
         DiskStateMachine::readable_data(self)
     }
 
-    fn read_plain_file(&mut self, file: &Path, version: Option<u32>) -> io::Result<()> {
-        DiskStateMachine::read_plain_file(self, file, version)
+    fn read_plain_file(
+        &mut self,
+        file: &Path,
+        version: Option<u32>,
+    ) -> io::Result<Option<PlainFileCounts>> {
+        DiskStateMachine::read_and_count_plain_file(self, file, version)
     }
 
     fn write_plain_file(self: Box<Self>, file: &Path) -> io::Result<()> {

@@ -14,7 +14,7 @@ pub(crate) mod progress;
 pub(crate) mod reader;
 mod refusal;
 pub(crate) mod scratch;
-mod state_machine;
+pub(crate) mod state_machine;
 
 pub(crate) use self::applied_position::{applied_position_of, head_of};
 pub(crate) use self::error::is_of_disk;

@@ -13,6 +13,15 @@ use super::scratch::ScratchSpace;
 /// Receives the result of [`DiskStateMachine::sync`], on any thread.
 pub type SyncCallback = Box<dyn FnOnce(io::Result<()>) + Send>;
 
+/// How much a database has taken from a file of another program.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+pub struct PlainFileCounts {
+    /// The tables, without those that the database creates by itself.
+    pub tables: u64,
+    /// The rows of these tables.
+    pub rows: u64,
+}
+
 /// A replicated service with its state in any database. The crates `paxos-kv` and `paxos-sqlite`
 /// implement it for two databases. Use it as
 /// [`OnDisk<Self>`](super::OnDisk) wherever a [`StateMachine`](paxos_core::StateMachine) is needed.
@@ -236,6 +245,16 @@ pub trait DiskStateMachine: Send + Sized + 'static {
     fn read_plain_file(&mut self, file: &Path, version: Option<u32>) -> io::Result<()> {
         let _ = (file, version);
         Err(io::ErrorKind::Unsupported.into())
+    }
+
+    /// [`read_plain_file`](Self::read_plain_file), with counts for the report of `restore`.
+    #[doc(hidden)]
+    fn read_and_count_plain_file(
+        &mut self,
+        file: &Path,
+        version: Option<u32>,
+    ) -> io::Result<Option<PlainFileCounts>> {
+        self.read_plain_file(file, version).map(|()| None)
     }
 
     /// Writes the last commit into a new file for other programs. The file is on the disk of the

@@ -17,6 +17,7 @@ use super::legacy;
 use super::replay::LogReplay;
 use crate::actors::state::database::folder::{FreeSpace, database_of, is_database};
 use crate::config::start_error::StartError;
+use crate::database::state_machine::PlainFileCounts;
 use crate::database::{AnyDatabase, DiskStateMachine, OnDisk, applied_position_of};
 use crate::log::{SNAPSHOTS, SnapshotContent};
 use crate::runtime::clock::Clock;
@@ -88,7 +89,7 @@ pub fn write_plain_file<S: StateMachine>(
     imported.database.write_plain_file(to).map_err(|error| TrialFailure::of(error, scratch))
 }
 
-/// Makes a snapshot of `cluster` from a plain file, and returns its path.
+/// Makes a snapshot of `cluster` from a plain file. Returns its path, and how much it has taken.
 ///
 /// # Errors
 /// See [`DiskStateMachine::read_plain_file`].
@@ -97,7 +98,7 @@ pub fn read_plain_file<S: StateMachine>(
     file: &Path,
     version: Option<u32>,
     scratch: &Path,
-) -> io::Result<PathBuf> {
+) -> io::Result<(PathBuf, Option<PlainFileCounts>)> {
     // A restore replaces the members, and needs at least one slot.
     let membership = Membership::of_voters([(NodeId(1), "localhost:1".to_owned())]);
     let membership = membership.map_err(io::Error::other)?.with_service(S::NAME, S::VERSION);
@@ -108,8 +109,8 @@ pub fn read_plain_file<S: StateMachine>(
         .map_err(StartError::from)
         .map_err(io::Error::other)?;
     let mut replay = LogReplay::with_new_database(replica, cluster, scratch)?;
-    database_of(&mut *replay.replica).usable()?.read_plain_file(file, version)?;
-    replay.save(scratch).map_err(io::Error::other)
+    let counts = database_of(&mut *replay.replica).usable()?.read_plain_file(file, version)?;
+    Ok((replay.save(scratch).map_err(io::Error::other)?, counts))
 }
 
 /// Makes a snapshot with a database from the state of a service in memory, and returns its path.

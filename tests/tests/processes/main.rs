@@ -48,6 +48,7 @@ mod refused_starts;
 mod rejoins;
 mod requests;
 mod restart_loop;
+mod restore_sources;
 mod restores;
 mod roles;
 mod service_versions;

@@ -3,29 +3,31 @@
 mod checks;
 mod dump;
 mod problems;
+mod source;
 
 use std::fs::{self, File};
 use std::io::{self, Read};
 use std::path::Path;
 
+use paxos_actors::internal::PlainFileCounts;
 use paxos_core::encoding::marks::printable;
 use rusqlite::limits::Limit;
 use rusqlite::{Connection, ErrorCode, OpenFlags, Result};
 
 use self::problems::FileProblems;
 pub(crate) use self::problems::invalid;
+use self::source::SourceDatabase;
 use crate::connection::{STACK_BYTES, SyncMode};
 use crate::errors::failed;
 use crate::ffi::LongWork;
 use crate::loader::RowLoader;
 use crate::math;
-use crate::schema::{Schema, all, inner_tables};
+use crate::schema::{Schema, all, inner_tables, quoted};
 use crate::tokens::tokens;
 use crate::values::values_of;
 use crate::writer::Writer;
 
 const MAGIC: &[u8] = b"SQLite format 3\0";
-const HEADER_BYTES: u64 = 100;
 
 /// A table, an index, a view or a trigger of the source.
 struct SourceObject {
@@ -43,33 +45,32 @@ pub(crate) fn read(
     expected: &Schema,
     writer: &mut Writer,
     store: &Path,
-) -> io::Result<()> {
+) -> io::Result<PlainFileCounts> {
     let _work = LongWork::on(store);
     let mut problems = FileProblems::default();
     let mut start = Vec::new();
-    File::open(file)?.take(HEADER_BYTES).read_to_end(&mut start)?;
+    File::open(file)?.take(MAGIC.len() as u64).read_to_end(&mut start)?;
     let folder = tempfile::tempdir_in(store.with_file_name(""))?;
-    stacker::grow(STACK_BYTES, || {
-        let mut path = std::path::absolute(file)?;
-        if start.starts_with(MAGIC) {
-            check_length(&start, file.metadata()?.len())?;
-        } else {
+    let counts = stacker::grow(STACK_BYTES, || {
+        let mut path = file.to_owned();
+        if start != MAGIC {
             path = folder.path().join("dump.sqlite");
             let flags = OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_CREATE;
             dump::run(file, &open(&path, flags).map_err(failed)?, &mut problems)?;
         }
-        let source = open(&path, OpenFlags::SQLITE_OPEN_READ_ONLY).map_err(unreadable)?;
-        // Another program may still write to the file. All reads see one of its commits.
-        source.execute_batch("BEGIN").map_err(failed)?;
-        let objects = objects_of(&source).map_err(unreadable)?;
+        let database = SourceDatabase::open(&path, folder.path())?;
+        let source = database.connection();
+        let objects = objects_of(source).map_err(unreadable)?;
         let created = create_schema(&objects, writer, &mut problems)?;
-        checks::check_use(&source, &created, writer, &mut problems)?;
-        checks::check_rows(&source, &objects, &mut problems);
-        checks::check_version(&source, expected, &mut problems);
+        checks::check_use(source, &created, writer, &mut problems)?;
+        checks::check_rows(source, &objects, &mut problems);
+        checks::check_version(source, expected, &mut problems);
         problems.into_result()?;
-        copy_rows(&source, store)
+        copy_rows(source, store)?;
+        count(source, &objects).map_err(failed)
     })?;
-    writer.load_schema()
+    writer.load_schema()?;
+    Ok(counts)
 }
 
 /// Turns the closed database of a store into a plain file with another name.
@@ -79,19 +80,6 @@ pub(crate) fn write(store: &Path, file: &Path) -> io::Result<()> {
     connection.execute_batch(plain).map_err(failed)?;
     connection.close().map_err(|(_, error)| failed(error))?;
     fs::rename(store, file)
-}
-
-/// SQLite reads the missing end of a last page as zeros, and reports nothing.
-fn check_length(header: &[u8], length: u64) -> io::Result<()> {
-    let page_bytes = match header[MAGIC.len()..] {
-        [0, 1, ..] => 1 << 16,
-        [high, low, ..] => u16::from_be_bytes([high, low]).into(),
-        _ => 0,
-    };
-    if !length.is_multiple_of(page_bytes) {
-        return Err(invalid("the file is incomplete: it ends within a page"));
-    }
-    Ok(())
 }
 
 fn unreadable(error: rusqlite::Error) -> io::Error {
@@ -171,6 +159,17 @@ fn copy_rows(source: &Connection, store: &Path) -> io::Result<()> {
         }
         Ok(())
     })
+}
+
+fn count(source: &Connection, objects: &[SourceObject]) -> Result<PlainFileCounts> {
+    let mut counts = PlainFileCounts::default();
+    for table in objects.iter().filter(|object| object.kind == "table") {
+        let select = format!("SELECT count(*) FROM main.{}", quoted(&table.name));
+        let rows: i64 = source.query_row(&select, [], |row| row.get(0))?;
+        counts.tables += 1;
+        counts.rows += rows.unsigned_abs();
+    }
+    Ok(counts)
 }
 
 impl SourceObject {

@@ -26,7 +26,7 @@ const COMPRESSED: [(&[u8], &str); 6] = [
 ];
 
 /// The size of a header of tar, and the places of two of its fields.
-const HEADER_BYTES: u64 = 512;
+pub(super) const HEADER_BYTES: u64 = 512;
 const CHECKSUM: Range<usize> = 148..156;
 const MAGIC: Range<usize> = 257..262;
 

@@ -14,9 +14,15 @@ use crate::cli::exit::{Exit, Fault};
 use crate::cli::output::Output;
 use crate::cli::progress::Progress;
 
-type ReadState = dyn Fn(&Path, Option<LogMoment>, &Path, &Output) -> anyhow::Result<CheckedBackup>;
+type ReadState = dyn Fn(
+    RestoreSource,
+    &Path,
+    Option<LogMoment>,
+    &Path,
+    &Output,
+) -> anyhow::Result<CheckedBackup>;
 
-/// Takes the place of [`read_state`](super::restore_source::read_state).
+/// Takes the place of [`RestoreSource::read`]. The first path names the source in errors.
 pub(crate) struct StateConversion {
     pub(super) read_state: Box<ReadState>,
 }
@@ -25,8 +31,11 @@ impl StateConversion {
     pub(crate) fn new<Old: StateMachine, D: DiskStateMachine<Reply = Old::Reply>>(
         convert: impl Fn(Old, &mut D) -> io::Result<()> + 'static,
     ) -> Self {
-        let read = move |path: &Path, until, scratch: &Path, output: &Output| {
-            let source = RestoreSource::open(path, scratch, output)?;
+        let read = move |source: RestoreSource,
+                         path: &Path,
+                         until,
+                         scratch: &Path,
+                         output: &Output| {
             // A log must be applied by the service that has written it.
             let backup = if source.has_database() {
                 source.read::<OnDisk<D>>(until, scratch, output)?

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
+use paxos_actors::internal::PlainFileCounts;
 use paxos_actors::{ClusterFile, InitOptions, Preset};
 use paxos_core::{ClusterId, NodeId, StateMachine};
 use paxos_net::client::{Client, ClientConfig, ClientError};
@@ -14,8 +15,9 @@ use serde::Serialize;
 use super::conversion::StateConversion;
 use super::files::{CheckedBackup, claim_folder};
 use super::moment::{DatedSlot, LogMoment};
-use super::restore_source::read_state;
-use super::{plain_file, trial};
+use super::plain_file::{self, RestoreInput};
+use super::restore_source::RestoreSource;
+use super::trial;
 use crate::cli::app::block_on;
 use crate::cli::exit::{Exit, Fault};
 use crate::cli::output::Output;
@@ -29,7 +31,8 @@ pub struct RestoreCommand {
     /// The folder of the backup, its tar archive, or - to read that archive from stdin
     ///
     /// Also the data directory of a stopped node, up to its last intact slot. A service on SQLite
-    /// also takes a SQLite file, or the text of `sqlite3 FILE .dump`.
+    /// also takes a SQLite file, or the text of `sqlite3 FILE .dump`, even from a pipe. The source
+    /// is not changed.
     #[arg(value_name = "BACKUP")]
     backup: PathBuf,
 
@@ -63,9 +66,21 @@ pub struct RestoreCommand {
 struct RestoredCluster {
     #[serde(flatten)]
     created: CreatedFiles,
-    /// `None` for a plain file.
     #[serde(flatten)]
-    reached: Option<DatedSlot>,
+    origin: StateOrigin,
+}
+
+/// Where the first state of the new cluster comes from.
+#[derive(Serialize)]
+#[serde(untagged)]
+enum StateOrigin {
+    /// The place in the old cluster.
+    Backup(DatedSlot),
+    /// A user's own store has no counts.
+    PlainFile {
+        #[serde(flatten)]
+        counts: Option<PlainFileCounts>,
+    },
 }
 
 impl RestoreCommand {
@@ -88,7 +103,7 @@ impl RestoreCommand {
         let mut extended = self.quorums.extended()?;
         extended.overrides_lease = self.lease.is_given();
         let scratch = claim_folder(&self.dir, "restore")?;
-        let (mut backup, reached) = self.read::<S>(conversion, scratch.path(), output)?;
+        let (mut backup, origin) = self.read::<S>(conversion, scratch.path(), output)?;
         block_on(check_addresses_unused(&self.nodes))?;
         let progress = Progress::start(output, "testing the import".to_owned(), None);
         let untested = trial::import::<S>(&mut backup, &self.backup, scratch.path())?;
@@ -113,45 +128,62 @@ impl RestoreCommand {
         } else if let Some(warning) = LeaseOption::warning(&options.preset) {
             output.message(warning);
         }
-        let origin = match reached {
-            None => "the contents of the database".to_owned(),
-            Some(DatedSlot { slot, date }) => {
+        let state = match &origin {
+            StateOrigin::PlainFile { counts } => plain_file::describe(*counts),
+            StateOrigin::Backup(DatedSlot { slot, date }) => {
                 let date =
                     date.map_or("without a date".to_owned(), |date| format!("dated {date:.6}"));
                 format!("the state after slot {slot} of cluster {}, {date}", manifest.cluster)
             }
         };
-        output.message(format_args!("the new cluster starts with {origin}"));
+        output.message(format_args!("the new cluster starts with {state}"));
+        if let StateOrigin::PlainFile { counts: Some(PlainFileCounts { tables: 0, .. }) } = origin {
+            output.message(
+                "warning: the source has no table. `sqlite3 FILE .dump` also succeeds if FILE does \
+                 not exist: check its name",
+            );
+        }
         let created = CreatedFiles::of(&self.dir, &cluster);
-        output.result(created.text(), &RestoredCluster { created, reached })?;
+        output.result(created.text(), &RestoredCluster { created, origin })?;
         Ok(Exit::Done)
     }
 
-    /// Returns the first state, and its place in the old cluster.
+    /// Returns the first state, and where it comes from.
     fn read<S: StateMachine>(
         &self,
         conversion: Option<&StateConversion>,
         scratch: &Path,
         output: &Output,
-    ) -> anyhow::Result<(CheckedBackup, Option<DatedSlot>)> {
-        if S::HAS_PLAIN_FILES
-            && self.until.is_none()
-            && let Some(file) = plain_file::find(&self.backup, scratch, output)?
-        {
-            let _progress = Progress::start(output, "reading the database".to_owned(), None);
-            let backup = plain_file::read::<S>(&file, self.schema_version, scratch)?;
-            return Ok((backup, None));
-        }
-        if self.schema_version.is_some() {
-            let text = "--schema-version needs a service on SQLite, and a SQLite file or a dump";
-            return Err(Fault::usage(text).into());
-        }
+    ) -> anyhow::Result<(CheckedBackup, StateOrigin)> {
+        let input = if S::HAS_PLAIN_FILES && self.until.is_none() {
+            plain_file::find(&self.backup, scratch, output)?
+        } else {
+            RestoreInput::Other
+        };
+        let name = plain_file::name_of(&self.backup);
+        let source = match input {
+            RestoreInput::PlainFile(file) => {
+                let _progress = Progress::start(output, "reading the database".to_owned(), None);
+                let (backup, counts) =
+                    plain_file::read::<S>(&file, name, self.schema_version, scratch)?;
+                return Ok((backup, StateOrigin::PlainFile { counts }));
+            }
+            _ if self.schema_version.is_some() => {
+                let text =
+                    "--schema-version needs a service on SQLite, and a SQLite file or a dump";
+                return Err(Fault::usage(text).into());
+            }
+            RestoreInput::Archive(archive) => {
+                RestoreSource::of_archive(name, archive, scratch, output)?
+            }
+            RestoreInput::Other => RestoreSource::open(&self.backup, scratch, output)?,
+        };
         let backup = match conversion {
-            Some(conversion) => (conversion.read_state)(&self.backup, self.until, scratch, output),
-            None => read_state::<S>(&self.backup, self.until, scratch, output),
+            Some(conversion) => (conversion.read_state)(source, name, self.until, scratch, output),
+            None => source.read::<S>(self.until, scratch, output),
         }?;
         let reached = backup.position();
-        Ok((backup, Some(reached)))
+        Ok((backup, StateOrigin::Backup(reached)))
     }
 }
 

@@ -1,5 +1,6 @@
 //! Turns each kind of argument of `restore` into a checked snapshot.
 
+use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use paxos_actors::StartError;
@@ -9,8 +10,8 @@ use paxos_actors::node::StoppedNode;
 use paxos_core::service::replica::service_of_snapshot;
 use paxos_core::{Slot, StateMachine};
 
-use super::archive::StoredBackup;
-use super::files::CheckedBackup;
+use super::archive::{StoredBackup, read_archive};
+use super::files::{CheckedBackup, Counted};
 use super::folder::BackupFolder;
 use super::moment::LogMoment;
 use super::place::BackupPlace;
@@ -52,6 +53,18 @@ impl RestoreSource {
         }
         let progress = Progress::start(output, "reading the backup".to_owned(), None);
         Ok(Self::Backup(BackupPlace::of(path).read(scratch, &|bytes| progress.add(bytes))?))
+    }
+
+    /// Reads an archive that is already open.
+    pub(super) fn of_archive(
+        name: &Path,
+        archive: impl Read,
+        scratch: &Path,
+        output: &Output,
+    ) -> Result<Self, Fault> {
+        let progress = Progress::start(output, "reading the backup".to_owned(), None);
+        read_archive(name, Counted(archive, &|bytes| progress.add(bytes)), scratch)
+            .map(Self::Backup)
     }
 
     pub(super) fn has_database(&self) -> bool {
