@@ -93,7 +93,7 @@ fn run(command: Command, output: &Output) -> anyhow::Result<ExitCode> {
         Command::Run(run) => return run.run(output),
         Command::Once(once) => return once.run(output),
         Command::Child(child) => return Ok(ExitCode::from(child.run()?)),
-        Command::Acquire(acquire) => acquire.run(output),
+        Command::Acquire(acquire) => return acquire.run(output),
         Command::Renew(session) => session.renew(output),
         Command::Release(release) => release.run(output),
         Command::Show(show) => show.run(output),

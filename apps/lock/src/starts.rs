@@ -12,6 +12,10 @@ use crate::ids::Token;
 pub use crate::last_start::{LastStart, StartState};
 pub use crate::limits::{PERIOD_MAX, PERIOD_MIN, STARTS_MAX};
 
+/// The largest tolerance of a period. It is below a minute, so that a cron job that calls every
+/// minute does not start its command a minute early.
+const TOLERANCE_MAX: Duration = Duration::from_secs(55);
+
 /// The last start of each command, by the name of its lock.
 ///
 /// Invariant: a start stays in the table until its period is over in replicated time.
@@ -59,6 +63,21 @@ pub struct StartRequest {
     pub at_ms: u64,
     /// How often the command may start.
     pub period: Period,
+}
+
+impl Period {
+    /// The period to request for a scheduler that calls once in this period. It is shorter by a
+    /// tenth, but by at most 55 s, and not shorter than [`PERIOD_MIN`].
+    ///
+    /// With the full length, a call that is a moment faster than the last one would be refused. If
+    /// it waited instead, each start would be later than the last, until a call is too early again.
+    pub fn with_tolerance(self) -> Period {
+        if !(PERIOD_MIN..=PERIOD_MAX).contains(&self.length) {
+            return self;
+        }
+        let tolerance = TOLERANCE_MAX.min(self.length / 10);
+        Period { length: PERIOD_MIN.max(self.length - tolerance), ..self }
+    }
 }
 
 impl StartRequest {
@@ -209,6 +228,36 @@ mod tests {
         assert!(run(HOUR, 0));
     }
 
+    /// The calls that start a command with this period and its tolerance.
+    fn started(length: Duration, calls: impl Iterator<Item = Duration>) -> Vec<Duration> {
+        let period = Period { length, repeats_killed: false }.with_tolerance();
+        let request = StartRequest { at_ms: 0, period };
+        let mut starts = StartTable::default();
+        let calls = (1..).zip(calls);
+        let runs = calls.filter(|(token, now)| start(&mut starts, *now, ("x", *token), request));
+        runs.map(|(_, now)| now).collect()
+    }
+
+    #[test]
+    fn a_scheduler_with_delays_and_a_fast_clock_gets_a_run_in_each_period() {
+        for length in [2 * PERIOD_MIN, HOUR / 60, HOUR, 24 * HOUR] {
+            let tick = length - length / 10_000;
+            let delay = |call: u32| TOLERANCE_MAX.min(length / 10) * (call * 7 % 9) / 10;
+            let calls = (0..10_000).map(|call| tick * call + delay(call));
+            assert_eq!(started(length, calls).len(), 10_000, "{length:?}");
+        }
+    }
+
+    #[test]
+    fn frequent_calls_do_not_start_a_command_more_often() {
+        let minutes = (0..24 * 60).map(|minute| HOUR / 60 * minute);
+        assert_eq!(started(HOUR / 6, minutes).len(), 24 * 6);
+        // Each night, hosts call from 2:00 to 3:00.
+        let night = |day: u32| (120..=180).map(move |minute| 24 * HOUR * day + HOUR / 60 * minute);
+        let nightly: Vec<_> = (0..400).map(|day| 24 * HOUR * day + 2 * HOUR).collect();
+        assert_eq!(started(22 * HOUR, (0..400).flat_map(night)), nightly);
+    }
+
     #[test]
     fn after_a_change_of_leader_the_clocks_of_the_hosts_count() {
         let mut starts = StartTable::default();
@@ -267,6 +316,7 @@ mod tests {
         for length in [Duration::ZERO, PERIOD_MAX + PERIOD_MIN, Duration::MAX] {
             let request =
                 StartRequest { at_ms: 0, period: Period { length, repeats_killed: false } };
+            assert_eq!(request.period.with_tolerance(), request.period);
             let checked = StartTable::default().check(Time(0), "x", None, &request);
             assert_eq!(checked, Err(LockServiceError::BadPeriod));
         }

@@ -233,22 +233,6 @@ fn run_does_not_start_the_command_if_the_lock_arrives_too_late() {
     assert_eq!((output.code, output.stdout.as_str()), (Some(9), ""), "{output:?}");
 }
 
-#[test]
-fn a_client_that_was_suspended_while_it_waited_reports_its_expired_session() {
-    let cluster = Cluster::started_app(LOCK);
-    let acquire = ["acquire", "x", "--ttl", "1h"];
-    assert_eq!(cluster.run(&[&acquire, &LONG_TIMEOUT[..]].concat()).assert_ok(), "1 1");
-    let queue = || cluster.run(&["queue", "x"]).stdout;
-    let waiter = lock_run(&cluster, &["x", "--ttl", "2s"], "echo ran");
-    await_waiter(&cluster);
-    waiter.signal(Signal::STOP);
-    until("its session has expired", || queue().is_empty().then_some(()));
-    waiter.signal(Signal::CONT);
-    let output = waiter.wait();
-    output.assert_error(75, &["x is not acquired", "ran out of time"]);
-    assert_eq!(output.stdout, "");
-}
-
 fn client(cluster: &Cluster) -> LockClient {
     LockClient::new(Client::new(cluster.client_config()).unwrap())
 }

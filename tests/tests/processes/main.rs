@@ -32,6 +32,7 @@ mod leadership_transfer;
 mod lease;
 mod lock_answers;
 mod lock_options;
+mod lock_waits;
 mod locks;
 mod long_commands;
 mod long_statements;

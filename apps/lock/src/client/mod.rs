@@ -20,6 +20,7 @@
 
 mod guard;
 mod schedule;
+mod waiter;
 
 use std::time::Duration;
 
@@ -43,6 +44,7 @@ use crate::session_times::SessionTimes;
 use crate::starts::{Period, StartRequest};
 
 pub use self::guard::{Guard, Loss};
+pub use self::waiter::{Grant, LockWaiter};
 
 /// Pause before the next attempt after a temporary failure.
 const PAUSE: Duration = Duration::from_millis(50);
@@ -75,10 +77,10 @@ pub struct AcquireOptions {
 /// What to do if another session holds the lock.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Wait {
-    /// Wait until the lock is granted.
+    /// Wait until the lock is granted. The cluster must answer the first request.
     #[default]
     Forever,
-    /// Wait for this long; zero means the same as `No`.
+    /// Wait for this long, also for a cluster that is not up yet; zero means the same as `No`.
     For(Duration),
     /// Do not wait.
     No,
@@ -86,6 +88,17 @@ pub enum Wait {
     /// notices this at its next renewal, so it may still use the lock for a third of its ttl. Only
     /// its lower fencing token protects the resource then.
     Steal,
+}
+
+impl Wait {
+    /// When a wait that begins at `now` is over; `None` without a limit.
+    fn end(self, now: Time) -> Option<Time> {
+        match self {
+            Wait::Forever | Wait::Steal => None,
+            Wait::No => Some(now),
+            Wait::For(time) => Some(now.after(time)),
+        }
+    }
 }
 
 /// Why a lock was not acquired.
@@ -109,6 +122,12 @@ pub enum AcquireError {
     Client(#[from] ClientError),
 }
 
+impl AcquireError {
+    fn is_expiry(&self) -> bool {
+        matches!(self, AcquireError::Refused(LockServiceError::SessionExpired { .. }))
+    }
+}
+
 /// A client of the lock service. Clones share its connections.
 #[derive(Clone)]
 pub struct LockClient {
@@ -129,7 +148,8 @@ impl LockClient {
         self
     }
 
-    /// Acquires a lock and renews its session until the guard is released, dropped or lost.
+    /// Acquires a lock and renews its session until the guard is released, dropped or lost. The
+    /// wait outlasts outages and expired sessions: see [`LockWaiter`].
     ///
     /// # Errors
     /// [`AcquireError`]. If the future is dropped, its session is closed and leaves the queue. If
@@ -139,12 +159,14 @@ impl LockClient {
         name: &str,
         options: AcquireOptions,
     ) -> Result<Guard, AcquireError> {
-        let open = self.open(options.times).await?;
-        match self.acquire_in(&open, name, options).await {
-            Ok((token, sent)) => Ok(Guard::keep(open, name, token, sent)),
+        let mut waiter = LockWaiter::new(self, name, options);
+        match waiter.granted().await {
+            Ok(Grant { open, token, sent }) => Ok(Guard::keep(open, name, token, sent)),
             Err(error) => {
-                // The session expires by itself if this fails.
-                open.close().await.ok();
+                if let Some(open) = waiter.into_session() {
+                    // The session expires by itself if this fails.
+                    open.close().await.ok();
+                }
                 Err(error)
             }
         }
@@ -162,29 +184,10 @@ impl LockClient {
         name: &str,
         options: AcquireOptions,
     ) -> Result<(Token, Time), AcquireError> {
-        let now = self.clock.now();
-        let granted = match options.wait {
-            Wait::Forever | Wait::Steal => self.request(open, name, options, None).await,
-            Wait::For(Duration::ZERO) | Wait::No => {
-                self.request(open, name, options, Some(now)).await
-            }
-            Wait::For(time) => {
-                let request = self.request(open, name, options, Some(now.after(time)));
-                let last_answer = LAST_ANSWER.max(8 * self.client.round_trip());
-                let answered = timeout(time.saturating_add(last_answer), request).await;
-                answered.unwrap_or_else(|_| Err(AcquireError::Unanswered(name.to_owned())))
-            }
-        };
-        let (mut token, mut sent) = granted?;
-        for _ in 0..LATE_ANSWERS_MAX {
-            let now = self.clock.now();
-            if RenewalSchedule::new(open.times(), sent).next_step(now) != RenewalStep::Stop {
-                return Ok((token, sent));
-            }
-            // The session may still hold the lock. Another request renews it.
-            (token, sent) = self.request(open, name, options, Some(now)).await?;
+        match self.acquire_until(open, name, options, options.wait.end(self.clock.now())).await {
+            Err(error) if error.is_expiry() => Err(AcquireError::Late(name.to_owned())),
+            granted => granted,
         }
-        Err(AcquireError::Late(name.to_owned()))
     }
 
     /// Opens a session.
@@ -308,6 +311,39 @@ impl LockClient {
         &self.client
     }
 
+    /// Waits until a session holds a lock with more than the grace period left.
+    async fn acquire_until(
+        &self,
+        open: &OpenSession,
+        name: &str,
+        options: AcquireOptions,
+        end: Option<Time>,
+    ) -> Result<(Token, Time), AcquireError> {
+        let request = self.request(open, name, options, end);
+        let (mut token, mut sent) = match options.wait {
+            Wait::For(time) if !time.is_zero() => {
+                let answered = timeout(self.answer_limit(end), request).await;
+                answered.unwrap_or_else(|_| Err(AcquireError::Unanswered(name.to_owned())))?
+            }
+            _ => request.await?,
+        };
+        for _ in 0..LATE_ANSWERS_MAX {
+            let now = self.clock.now();
+            if RenewalSchedule::new(open.times(), sent).next_step(now) != RenewalStep::Stop {
+                return Ok((token, sent));
+            }
+            // The session may still hold the lock. Another request renews it.
+            (token, sent) = self.request(open, name, options, Some(now)).await?;
+        }
+        Err(AcquireError::Late(name.to_owned()))
+    }
+
+    /// The time left for the last answer of a wait that is over at `end`.
+    fn answer_limit(&self, end: Option<Time>) -> Duration {
+        let left = end.map_or(Duration::MAX, |end| end.since(self.clock.now()));
+        left.saturating_add(LAST_ANSWER.max(8 * self.client.round_trip()))
+    }
+
     /// Requests the lock until this session holds it or the wait is over.
     ///
     /// Invariant: the last request is sent when the wait is over, so its answer reflects the state
@@ -347,9 +383,6 @@ impl LockClient {
                 }
                 Ok(_) => Err(unexpected_answer()),
                 Err(AcquireError::Client(error)) => Err(error),
-                Err(AcquireError::Refused(LockServiceError::SessionExpired { .. })) => {
-                    return Err(AcquireError::Late(name));
-                }
                 Err(error) => return Err(error),
             };
             match asked {

@@ -1,18 +1,19 @@
 //! `acquire`: acquires a lock for a script, which renews and releases it.
 
+use std::process::ExitCode;
+
 use clap::Args;
-use paxos_app::exit::Exit;
 use paxos_app::options::Common;
 use paxos_app::output::Output;
-use paxos_app::signals::Signals;
 use serde::Serialize;
 
+use lock::client::Grant;
 use lock::{LockSession, Token};
 
 use crate::commands::acquire_options::LockOptions;
-use crate::commands::shared::{
-    check_wait_ends, fault, not_acquired, show_holder_later, with_locks,
-};
+use crate::commands::shared::{check_wait_ends, not_acquired, with_locks};
+use crate::commands::supervision::{catch_signals, exit_code};
+use crate::commands::waiting::{WaitEnd, abandon, wait_for_lock};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -46,33 +47,26 @@ impl AcquireLock {
     ///
     /// # Errors
     /// If the cluster does not answer, or another session holds the lock.
-    pub fn run(&self, output: &Output) -> anyhow::Result<Exit> {
+    pub fn run(&self, output: &Output) -> anyhow::Result<ExitCode> {
         let name = self.lock.name.as_str();
         let options = self.lock.options()?;
         with_locks(&self.common, async |locks| {
             check_wait_ends(locks, name, options).await?;
-            let mut signals = Signals::catch()?;
-            let open = locks.open(options.times).await.map_err(fault)?;
-            let granted = tokio::select! {
-                granted = locks.acquire_in(&open, name, options) => granted,
-                exit = signals.next() => {
-                    open.close().await.ok();
-                    return Ok(exit);
-                }
-                never = show_holder_later(locks, name, output) => match never {},
-            };
-            match granted {
-                Ok((token, _)) => {
-                    let session = open.detach();
-                    let acquired = Acquired { name, token, session };
-                    output.result(format_args!("{token} {session}"), &acquired)?;
-                    Ok(Exit::Done)
-                }
-                Err(error) => {
-                    open.close().await.ok();
-                    Err(not_acquired(locks, name, error).await)
-                }
+            let mut signals = catch_signals()?;
+            let Grant { open, token, .. } =
+                match wait_for_lock(locks, name, options, &mut signals, output).await {
+                    WaitEnd::Granted(grant) => grant,
+                    WaitEnd::Signalled(signal) => return Ok(ExitCode::from(exit_code(signal))),
+                    WaitEnd::Failed(error) => return Err(not_acquired(locks, name, error).await),
+                };
+            let session = open.session();
+            let acquired = Acquired { name, token, session };
+            if let Err(error) = output.result(format_args!("{token} {session}"), &acquired) {
+                abandon(locks, open, output).await;
+                return Err(error.into());
             }
+            open.detach();
+            Ok(ExitCode::SUCCESS)
         })
     }
 }

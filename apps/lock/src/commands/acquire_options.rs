@@ -20,7 +20,9 @@ pub struct LockOptions {
     /// Maximum wait, in seconds or as a duration such as 250ms; 0 is the same as -n [default: no
     /// limit]
     ///
-    /// The last answer may take up to 3s more, or eight round trips on a slow network.
+    /// Every wait outlasts outages of the cluster. With a limit, it also waits for a cluster that
+    /// is not up yet. The last answer may take up to 3s more, or eight round trips on a slow
+    /// network.
     #[arg(short, long, value_name = "SECONDS", value_parser = parse_seconds)]
     #[arg(visible_alias = "timeout-lock", help_heading = "Waiting")]
     wait: Option<Duration>,

@@ -23,4 +23,5 @@ pub mod show;
 pub mod supervision;
 mod system;
 pub mod terminal;
+mod waiting;
 pub mod watch;

@@ -2,7 +2,6 @@
 
 use std::env;
 use std::ffi::{OsStr, OsString};
-use std::future::pending;
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::os::unix::process::CommandExt;
@@ -11,6 +10,7 @@ use std::process::{Command, ExitCode};
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
+use lock::client::Grant;
 use lock::{AcquireError, AcquireOptions, Guard, LockClient, LockServiceError, Wait};
 use paxos_app::app::block_on;
 use paxos_app::exit::{Exit, Fault};
@@ -24,15 +24,15 @@ use tokio::time::timeout;
 
 use crate::commands::acquire_options::LockOptions;
 use crate::commands::control_group::ControlGroup;
-use crate::commands::period_options::PeriodOptions;
+use crate::commands::period_options::{PeriodOptions, report_skip};
 use crate::commands::process_group::ProcessGroup;
 use crate::commands::program::{self, NOT_EXECUTABLE};
-use crate::commands::shared::{HELD, check_wait_ends, fault, not_acquired, show_holder_later};
+use crate::commands::shared::{HELD, check_wait_ends, not_acquired};
 use crate::commands::supervision::{CommandEnd, Supervision, Treatment, catch_signals, exit_code};
 use crate::commands::system::this_program;
-use crate::commands::terminal;
+use crate::commands::waiting::{WaitEnd, wait_for_lock};
 
-/// How long to wait for the acknowledgement when a lock is released or a queue is left early.
+/// How long to wait for the acknowledgement when a lock is released early.
 const RELEASE_TIMEOUT: Duration = Duration::from_millis(500);
 
 const EXAMPLES: &str = "\
@@ -181,7 +181,7 @@ impl RunOptions {
         output: &Output,
     ) -> anyhow::Result<ExitCode> {
         check_wait_ends(locks, &self.lock.name, options).await?;
-        let guard = match self.acquire(locks, options, period, &mut signals, output).await? {
+        let guard = match self.acquire(locks, options, &mut signals, output).await? {
             Ok(guard) => guard,
             Err(exit) => return Ok(exit),
         };
@@ -216,52 +216,24 @@ impl RunOptions {
         &self,
         locks: &LockClient,
         options: AcquireOptions,
-        period: Option<&PeriodOptions>,
         signals: &mut Receiver<Signal>,
         output: &Output,
     ) -> anyhow::Result<Result<Guard, ExitCode>> {
         let name = self.lock.name.as_str();
-        loop {
-            let mut suspended = false;
-            let open = tokio::select! {
-                open = locks.open(options.times) => open.map_err(fault)?,
-                signal = ending_signal(signals, &mut suspended) => {
-                    return Ok(Err(exit_of(signal)));
-                }
-            };
-            let granted = tokio::select! {
-                granted = locks.acquire_in(&open, name, options) => granted,
-                signal = ending_signal(signals, &mut suspended) => {
-                    timeout(release_timeout(locks), open.close()).await.ok();
-                    return Ok(Err(exit_of(signal)));
-                }
-                never = show_holder_later(locks, name, output) => match never {},
-            };
-            let error = match granted {
-                Ok((token, sent)) => return Ok(Ok(Guard::keep(open, name, token, sent))),
-                Err(error) => error,
-            };
-            timeout(release_timeout(locks), open.close()).await.ok();
-            match (error, period) {
-                // The session has expired while this process was suspended.
-                (AcquireError::Late(_), _) if suspended => {}
-                (
-                    AcquireError::Refused(LockServiceError::AlreadyStarted { last, .. }),
-                    Some(period),
-                ) => {
-                    let is_over = tokio::select! {
-                        is_over = period.await_end(name, last, output) => is_over,
-                        signal = ending_signal(signals, &mut suspended) => {
-                            return Ok(Err(exit_of(signal)));
-                        }
-                    };
-                    if !is_over {
-                        return Ok(Err(ExitCode::SUCCESS));
-                    }
-                }
-                (error, _) => return self.not_acquired(locks, error, output).await.map(Err),
+        Ok(match wait_for_lock(locks, name, options, signals, output).await {
+            WaitEnd::Granted(Grant { open, token, sent, .. }) => {
+                Ok(Guard::keep(open, name, token, sent))
             }
-        }
+            WaitEnd::Signalled(signal) => Err(ExitCode::from(exit_code(signal))),
+            WaitEnd::Failed(AcquireError::Refused(LockServiceError::AlreadyStarted {
+                last,
+                ..
+            })) => {
+                report_skip(name, last, output);
+                Err(ExitCode::SUCCESS)
+            }
+            WaitEnd::Failed(error) => Err(self.not_acquired(locks, error, output).await?),
+        })
     }
 
     /// Releases the lock after the command has ended.
@@ -393,22 +365,4 @@ async fn close_briefly(locks: &LockClient, guard: Guard) {
 /// A cancelled call has used up its session, so the release may need two commands.
 fn release_timeout(locks: &LockClient) -> Duration {
     RELEASE_TIMEOUT.max(6 * locks.client().round_trip())
-}
-
-fn exit_of(signal: Signal) -> ExitCode {
-    ExitCode::from(exit_code(signal))
-}
-
-/// The next signal that ends the wait for the lock. Signals that stop a job suspend this process.
-async fn ending_signal(signals: &mut Receiver<Signal>, suspended: &mut bool) -> Signal {
-    loop {
-        match signals.recv().await {
-            Some(Signal::TSTP | Signal::TTIN | Signal::TTOU) => {
-                terminal::suspend();
-                *suspended = true;
-            }
-            Some(signal) => return signal,
-            None => pending().await,
-        }
-    }
 }
