@@ -110,5 +110,6 @@ groups:
         expr: >-
           (floor((paxos_certificate_expiry_timestamp_seconds - time()) / 86400)
             or paxos_certificate_days_left) < 30
+          unless paxos_certificate_warning_timestamp_seconds > time()
         annotations:
           summary: "The certificate of {{ $labels.instance }} expires in {{ $value }} days: run `certs renew`, or replace its authority if `certs show` names that"

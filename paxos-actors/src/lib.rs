@@ -88,6 +88,7 @@ pub mod internal;
 pub mod log;
 pub mod node;
 mod runtime;
+mod shortage;
 
 pub use database::{DiskStateMachine, OnDisk, ServiceRefusal};
 pub use node::bootstrap::init;

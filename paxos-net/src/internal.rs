@@ -8,5 +8,6 @@ pub use crate::client::health::{has_small_mtu, shortfall_of_running};
 pub use crate::client::pace::measured_timeout;
 pub use crate::client::typed::execute_keyed;
 pub use crate::endpoint::dial::link::{end_former_lives, peer_versions};
+pub use crate::endpoint::state::socket::EndpointSocket;
 pub use crate::transport::busy_port::retry_while_in_use;
 pub use crate::wire::drops::FailurePage;

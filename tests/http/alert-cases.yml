@@ -82,3 +82,16 @@ tests:
         expr: count by (instance) (ALERTS{alertstate="firing", alertname="PaxosAwaitsVerdict"})
         exp_samples:
           - {labels: '{instance="retries"}', value: 1}
+  - interval: 15s
+    input_series:
+      - {series: 'paxos_certificate_expiry_timestamp_seconds{instance="new"}', values: 864000+0x60}
+      - {series: 'paxos_certificate_warning_timestamp_seconds{instance="new"}', values: 648000+0x60}
+      - {series: 'paxos_certificate_expiry_timestamp_seconds{instance="old"}', values: 864000+0x60}
+      - {series: 'paxos_certificate_warning_timestamp_seconds{instance="old"}', values: 0+0x60}
+      - {series: 'paxos_certificate_expiry_timestamp_seconds{instance="0.4.0"}', values: 864000+0x60}
+    promql_expr_test:
+      - eval_time: 10m
+        expr: count by (instance) (ALERTS{alertname="PaxosCertificateExpires"})
+        exp_samples:
+          - {labels: '{instance="old"}', value: 1}
+          - {labels: '{instance="0.4.0"}', value: 1}

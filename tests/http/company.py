@@ -1,13 +1,15 @@
 """Certificates and revocation lists from `openssl`, as the authority of a company issues them."""
 
 import re
+import time
 
 from web import openssl
 
 P256 = "ec -pkeyopt ec_paramgen_curve:P-256"
 AUTHORITY = ("-addext basicConstraints=critical,CA:true "
              "-addext keyUsage=critical,keyCertSign,cRLSign")
-SIGNER = "[ca]\ndefault_ca=it\n[it]\ndatabase=index\ncrlnumber=number\ndefault_md=sha256\n"
+SIGNER = ("[ca]\ndefault_ca=it\n[it]\ndatabase=index\ncrlnumber=number\ndefault_md=sha256\n"
+          "serial=serial\ncopy_extensions=copy\npolicy=names\n[names]\ncommonName=supplied\n")
 
 
 class Company:
@@ -21,8 +23,19 @@ class Company:
         (self.folder / "number").write_text("01\n")
         self.issue("root", None, "rsa:2048", 400, AUTHORITY)
 
-    def authority(self, name, issuer, days=400):
-        self.issue(name, issuer, P256, days, AUTHORITY)
+    def authority(self, name, issuer):
+        self.issue(name, issuer, P256, 400, AUTHORITY)
+
+    def old_authority(self, name: str, issuer: str, days: int) -> None:
+        """It was issued a year ago, and has this many days left."""
+        self.issuers[name] = issuer
+        began = time.strftime("%Y%m%d%H%M%SZ", time.gmtime(time.time() - 365 * 86400))
+        (self.folder / "index").write_text("")
+        openssl(self.folder, f"req -new -config /dev/null -subj /CN={name} -noenc -newkey {P256} "
+                             f"-keyout {name}.key -out {name}.csr {AUTHORITY}")
+        openssl(self.folder, f"ca -config signer.cnf -cert {issuer}.pem -keyfile {issuer}.key "
+                             f"-batch -notext -rand_serial -outdir . -startdate {began} "
+                             f"-days {days} -in {name}.csr -out {name}.pem")
 
     def fill(self, name, issuer, key=P256, host="IP:127.0.0.1"):
         """Writes the folder of a node, such as `node-1`, or of a client. Returns its path."""

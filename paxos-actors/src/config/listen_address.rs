@@ -89,6 +89,24 @@ pub(crate) fn is_missing(address: SocketAddr) -> bool {
     matches!(error, Some(Errno::ADDRNOTAVAIL | Errno::NODEV))
 }
 
+/// Whether the host has this address now, and can lose it.
+pub(crate) fn can_be_lost(address: SocketAddr) -> bool {
+    !address.ip().is_unspecified() && !address.ip().is_loopback() && !is_missing(address)
+}
+
+/// The address that takes the place of `present`, once that has left the host or the name. This
+/// call blocks while it resolves the name. While a host has no network, its name may resolve to
+/// provisional addresses, which no peer could reach.
+pub(crate) fn successor(name: &str, present: SocketAddr) -> Option<SocketAddr> {
+    let mut own = resolve(name).ok()?;
+    own.retain(|address| is_routable(address.ip()) && !is_provisional(address.ip()));
+    own.retain(|address| try_bind(*address).is_ok());
+    if own.iter().any(|address| address.ip() == present.ip()) {
+        return None;
+    }
+    own.first().copied()
+}
+
 /// Fails if the address for HTTP is [missing](is_missing).
 pub(crate) fn check_http(address: SocketAddr) -> Result<(), StartError> {
     if is_missing(address) { Err(StartError::HttpAddressMissing(address)) } else { Ok(()) }

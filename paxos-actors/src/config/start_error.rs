@@ -1,5 +1,6 @@
 //! Why a node does not start.
 
+use std::fmt::Display;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
@@ -10,6 +11,7 @@ use thiserror::Error;
 use crate::config::cluster_file::{ClusterFile, ClusterFileError};
 use crate::database::{DatabaseDamage, DatabaseError};
 use crate::log::{LockError, OpenError, SnapshotError};
+use crate::shortage;
 
 /// Why a node did not start.
 #[derive(Debug, Error)]
@@ -135,6 +137,11 @@ impl StartError {
         move |error| StartError::System { what, reason: error.to_string() }
     }
 
+    /// For `map_err`: a thread cannot be started.
+    pub(crate) fn no_thread(error: impl Display) -> Self {
+        StartError::System { what: "thread", reason: format!("{error}. {}", shortage::advice()) }
+    }
+
     pub(crate) fn no_such_node(cluster: &ClusterFile, node: NodeId) -> Self {
         let known: Vec<_> = cluster.nodes.keys().map(|node| node.0.to_string()).collect();
         StartError::NoSuchNode { node, known: known.join(", ") }
@@ -174,6 +181,11 @@ impl StartError {
     /// The exit code for this error, as defined in sysexits.h.
     pub fn exit_code(&self) -> u8 {
         match self {
+            StartError::Database(DatabaseError::Io { source, .. })
+                if shortage::is_cause_of(source) =>
+            {
+                70
+            }
             StartError::Open(
                 OpenError::Damaged { .. }
                 | OpenError::DamagedIdentity { .. }

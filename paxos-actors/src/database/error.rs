@@ -7,6 +7,7 @@ use paxos_core::Slot;
 use thiserror::Error;
 
 use crate::log::error::LOST_DATA_ADVICE;
+use crate::shortage;
 
 /// Why a node cannot use its database. The node stops, or does not start.
 #[derive(Debug, Error)]
@@ -96,13 +97,18 @@ pub fn is_of_disk(error: &io::Error) -> bool {
         || DatabaseDamage::is_cause_of(error)
 }
 
-fn advice(error: &io::Error) -> &'static str {
+fn advice(error: &io::Error) -> String {
+    if shortage::is_cause_of(error) {
+        return shortage::advice();
+    }
     if DatabaseDamage::is_cause_of(error) {
-        return "It is damaged: check the disk, move that folder away, and restart the node";
+        return "It is damaged: check the disk, move that folder away, and restart the node"
+            .to_owned();
     }
     "Check the disk and its free space, and restart the node. If the database is damaged, move \
      that folder away first. If every replica fails twice in a new command, the cluster can drop \
      it. To avoid that outage, the service must return this error as a reply"
+        .to_owned()
 }
 
 #[cfg(test)]

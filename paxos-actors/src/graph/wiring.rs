@@ -80,10 +80,9 @@ impl Graph {
         let Environment { credentials, disk, snapshots, lock, writes, clock, network, .. } =
             environment;
         let has_threads = matches!(writes, Writes::Thread);
-        let no_thread = StartError::lacks("thread");
         let recover = || recovery::recover(config, disk, snapshots);
         let (recovered, state_thread) = if has_threads && config.database.is_none() {
-            StateThread::after(recover).map_err(&no_thread)?
+            StateThread::after(recover).map_err(StartError::no_thread)?
         } else {
             (recover(), StateThread::default())
         };
@@ -135,7 +134,8 @@ impl Graph {
         // Log
         let log_for_snapshots = evicted_log(&log);
         let log_for_apply = evicted_log(&log);
-        let log = LogActor::new(log, lock, writes, router.clone()).map_err(&no_thread)?;
+        let log =
+            LogActor::new(log, lock, writes, router.clone()).map_err(StartError::no_thread)?;
 
         // State, with the two roles that feed it. A witness has none of this.
         let mut thread = None;
@@ -165,7 +165,8 @@ impl Graph {
                 router.clone(),
             )
             .with_log(log_for_snapshots);
-            let store = SnapshotStoreActor::new(store, has_threads).map_err(&no_thread)?;
+            let store =
+                SnapshotStoreActor::new(store, has_threads).map_err(StartError::no_thread)?;
             let apply = ApplyActor::new(
                 state.replica,
                 state.snapshot_schedule,
@@ -176,7 +177,10 @@ impl Graph {
                 router.clone(),
             )
             .with_log(log_for_apply);
-            thread = has_threads.then(|| state_thread.take()).transpose().map_err(&no_thread)?;
+            thread = has_threads
+                .then(|| state_thread.take())
+                .transpose()
+                .map_err(StartError::no_thread)?;
             mailboxes.snapshot_store.run(store);
             run_apply(apply, mailboxes.apply, thread.as_ref());
         }

@@ -2,7 +2,7 @@
 
 use prometheus::Opts;
 
-const HELP: [(&str, &str); 45] = [
+const HELP: [(&str, &str); 46] = [
     ("paxos_finding", "1 while the node has a finding with this symptom."),
     ("paxos_leader", "The id of the leader; 0 if the node knows none."),
     ("paxos_is_leader", "1 if this node leads."),
@@ -14,6 +14,7 @@ const HELP: [(&str, &str); 45] = [
     ("paxos_active_alarms", "Present alarms, which the log describes."),
     ("paxos_alarms_total", "Deprecated: use paxos_active_alarms."),
     ("paxos_certificate_expiry_timestamp_seconds", "When the certificate of the node expires."),
+    ("paxos_certificate_warning_timestamp_seconds", "When the warnings about that expiry begin."),
     ("paxos_certificate_days_left", "Deprecated: use paxos_certificate_expiry_timestamp_seconds."),
     ("paxos_last_chosen_slot", "The node knows that all slots up to this one are chosen."),
     ("paxos_chosen_slots_total", "Deprecated: use paxos_last_chosen_slot."),

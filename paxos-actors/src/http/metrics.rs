@@ -5,6 +5,7 @@ use std::time::{Duration, SystemTime};
 use actix_web::http::StatusCode;
 use paxos_core::RoleKind;
 use paxos_net::client::LocalNode;
+use paxos_net::pki::Validity;
 use paxos_net::protocol::NodeReport;
 use paxos_net::{HealthFinding, NodeDetails, Symptom};
 use prometheus::core::Collector;
@@ -89,6 +90,10 @@ impl Metrics {
         page.gauge("paxos_certificate_expiry_timestamp_seconds", expiry as f64);
         let days = report.certificate.days_left(SystemTime::now());
         page.gauge("paxos_certificate_days_left", days as f64);
+        let validities = self.router.peers.get().map(|peers| peers.links.validities());
+        if let Some(from) = validities.into_iter().flatten().map(Validity::warns_from_s).min() {
+            page.gauge("paxos_certificate_warning_timestamp_seconds", from as f64);
+        }
     }
 
     /// The log, its queues, the state and the sessions.

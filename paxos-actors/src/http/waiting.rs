@@ -70,7 +70,7 @@ impl WaitingServer {
                 tracing::warn!(%error, "the node serves no HTTP while it waits");
             }
         });
-        let thread = thread.map_err(StartError::lacks("thread"))?;
+        let thread = thread.map_err(StartError::no_thread)?;
         Ok(WaitingServer { state, running: Some((stop, thread)) })
     }
 

@@ -31,7 +31,8 @@ pub(super) async fn wait(
     let mut reported = String::new();
     loop {
         let may_wait = began.elapsed() < PROVISIONAL_WAIT.min(limit);
-        let error = match check_in_thread(config.clone(), may_wait).await {
+        let config = config.clone();
+        let error = match in_thread(move || check(&config, may_wait)).await? {
             Err(error) if error.is_missing_address() && (may_wait || began.elapsed() < limit) => {
                 error
             }
@@ -46,14 +47,14 @@ pub(super) async fn wait(
     }
 }
 
-/// With a blocking task, a silent name server would keep the runtime from stopping.
-async fn check_in_thread(config: NodeConfig, may_wait: bool) -> Result<SocketAddr, StartError> {
-    let (sender, checked) = oneshot::channel();
+/// Runs a lookup. With a blocking task, a silent name server would keep the runtime from stopping.
+pub(super) async fn in_thread<T: Send + 'static>(
+    lookup: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, StartError> {
+    let (sender, result) = oneshot::channel();
     let thread = thread::Builder::new().name("lookup".to_owned());
-    thread
-        .spawn(move || sender.send(check(&config, may_wait)).ok())
-        .map_err(StartError::lacks("thread"))?;
-    checked.await.map_err(StartError::lacks("thread"))?
+    thread.spawn(move || sender.send(lookup()).ok()).map_err(StartError::no_thread)?;
+    result.await.map_err(StartError::no_thread)
 }
 
 fn check(config: &NodeConfig, may_wait: bool) -> Result<SocketAddr, StartError> {

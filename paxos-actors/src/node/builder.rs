@@ -74,7 +74,10 @@ impl<S: StateMachine> NodeBuilder<S> {
 
     /// Listens on this address instead of the one in the cluster file.
     pub fn bind(self, address: SocketAddr) -> Self {
-        self.with(|launch| launch.config.bind = Some(address))
+        self.with(|launch| {
+            launch.config.bind = Some(address);
+            launch.has_own_bind = false;
+        })
     }
 
     /// Serves HTTP on this address. See [`crate::http`].
@@ -192,7 +195,8 @@ impl<S: StateMachine> NodeBuilder<S> {
         on_wait: impl FnMut(&StartError),
     ) -> Result<Self, StartError> {
         let mut launch = self.launch?;
-        launch.config.bind = Some(address_wait::wait(&launch.config, limit, on_wait).await?);
+        let address = address_wait::wait(&launch.config, limit, on_wait).await?;
+        launch.start_at(address);
         Ok(NodeBuilder { launch: Ok(launch), service: PhantomData })
     }
 

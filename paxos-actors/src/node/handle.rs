@@ -90,7 +90,8 @@ impl NodeHandle {
         self.0.id
     }
 
-    /// The address on which the node listens.
+    /// The address on which the node began to listen. A node with a host name follows that name to
+    /// a new address.
     pub fn address(&self) -> SocketAddr {
         self.0.address
     }

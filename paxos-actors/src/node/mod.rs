@@ -2,6 +2,7 @@
 //! [`NodeHandle`] controls one that runs in the background. `legacy` migrates old data.
 
 mod address_wait;
+mod address_watch;
 pub mod bootstrap;
 mod builder;
 mod config;
@@ -19,6 +20,7 @@ mod running;
 mod stopped;
 mod subscriptions;
 mod supervisor;
+mod thread_reserve;
 pub(crate) mod transfer;
 
 use std::marker::PhantomData;
@@ -98,7 +100,8 @@ impl<S: StateMachine> Node<S> {
         &self.running.graph.description
     }
 
-    /// The address on which the node listens.
+    /// The address on which the node began to listen. A node with a host name follows that name to
+    /// a new address.
     pub fn address(&self) -> SocketAddr {
         self.running.graph.listener.address
     }

@@ -34,18 +34,16 @@ async fn watch(
 ) {
     let mut warn_at = Instant::now();
     while !certificate.is_closed() {
-        if Instant::now() >= warn_at {
+        if Instant::now() >= warn_at
+            && let Some(warning) = credentials.expiry_warning(SystemTime::now())
+        {
             warn_at = Instant::now() + WARN_INTERVAL;
-            if let Some(warning) = credentials.report().warning(SystemTime::now()) {
-                let advice = match credentials.limiting_authority() {
-                    Some(authority) => format!("replace its authority {authority}"),
-                    None => "renew it with `certs renew`, and copy it to this node".to_owned(),
-                };
-                tracing::warn!(
-                    target: LOG_TARGET,
-                    "the certificate of this node {warning}: {advice}; a restart is not necessary"
-                );
-            }
+            let warning =
+                warning.with_advice("renew it with `certs renew`, and copy it to this node");
+            tracing::warn!(
+                target: LOG_TARGET,
+                "the certificate of this node {warning}; a restart is not necessary"
+            );
         }
         sleep(RELOAD_INTERVAL).await;
         let Some(new) = credentials.reload().await else { continue };

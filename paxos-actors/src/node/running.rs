@@ -15,13 +15,15 @@ use parking_lot::Mutex;
 use paxos_core::internal::BLOCKED_AFTER;
 use paxos_core::{Election, ElectionPolicy, LocalMessage, Role, StateMachine};
 use paxos_net::https::HttpsCertificate;
+use paxos_net::internal::EndpointSocket;
 use paxos_net::{Client, Credentials};
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
 use super::config::NodeConfig;
 use super::external_detector::ExternalDetector;
-use super::{disk_watch, renewal};
+use super::thread_reserve::ThreadReserve;
+use super::{address_watch, disk_watch, renewal};
 use crate::actors::state::database::folder::DatabaseFolder;
 use crate::config::folders::DATA;
 use crate::config::settings::NodeSettings;
@@ -65,6 +67,8 @@ pub(super) struct Launch {
     #[cfg(feature = "http")]
     pub(super) authenticate: Option<http::Authenticate>,
     pub(super) config: NodeConfig,
+    /// Whether the node has chosen `config.bind` itself, from its address in the cluster file.
+    pub(super) has_own_bind: bool,
     #[cfg(feature = "http")]
     pub(super) route_closures: Vec<http::RouteClosure>,
     /// `None`: the data directory in the folder.
@@ -98,6 +102,7 @@ impl Launch {
             #[cfg(feature = "http")]
             authenticate: None,
             config,
+            has_own_bind: false,
             #[cfg(feature = "http")]
             route_closures: Vec::new(),
             data: None,
@@ -116,9 +121,23 @@ impl Launch {
 
     /// The same, with the ports that the system has chosen for a node.
     pub(super) fn at_addresses_of(mut self, node: &RunningNode) -> Self {
-        self.config.bind = Some(node.graph.listener.address);
+        let listener = &node.graph.listener;
+        self.start_at(listener.endpoint.local_addr().unwrap_or(listener.address));
         self.config.http = node.http_address();
         self
+    }
+
+    /// Fixes the address for the next start. A node that has followed its name still does so.
+    pub(super) fn start_at(&mut self, address: SocketAddr) {
+        self.has_own_bind |= self.config.bind.is_none();
+        self.config.bind = Some(address);
+    }
+
+    /// The `host:port` that the node follows to a new address; `None` if its address is fixed.
+    fn followed_name(&self) -> Option<String> {
+        let name = self.config.address().ok()?;
+        let is_fixed = self.config.bind.is_some() && !self.has_own_bind;
+        (!is_fixed && name.parse::<SocketAddr>().is_err()).then(|| name.to_owned())
     }
 
     pub(super) fn data_directory(&self) -> PathBuf {
@@ -240,13 +259,16 @@ impl RunningNode {
             let policy = config.cluster.election.policy;
             settings.check_detector(policy, launch.detector.is_some(), &config.folder)?;
             let mut node = {
+                let _reserve = ThreadReserve::start(config.http.is_some())?;
                 #[cfg(feature = "http")]
                 let _progress = launch.serve_long_start(&settings);
                 Self::start_on(service, opener, environment, config, settings.clone())?
             };
             match node.serve_http(&launch, &settings, &credentials) {
                 Ok(https) => {
-                    renewal::start(credentials, node.graph.listener.endpoint.certificate(), https);
+                    let endpoint = &node.graph.listener.endpoint;
+                    renewal::start(credentials, endpoint.certificate(), https);
+                    address_watch::start(EndpointSocket::of(endpoint), launch.followed_name());
                     Ok(node)
                 }
                 Err(error) => {

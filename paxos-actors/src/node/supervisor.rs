@@ -30,7 +30,7 @@ pub(super) fn spawn(launch: Launch) -> BoxFuture<'static, Result<NodeHandle, Sta
         let (report, started) = oneshot::channel();
         let name = format!("node-{}", launch.config.node.0);
         let thread = thread::Builder::new().name(name).stack_size(STACK_BYTES);
-        thread.spawn(|| run_thread(launch, report)).map_err(StartError::lacks("thread"))?;
+        thread.spawn(|| run_thread(launch, report)).map_err(StartError::no_thread)?;
         let panicked = "the node has panicked at its start: read the reason in the log";
         started.await.unwrap_or_else(|_| Err(StartError::Panicked(panicked.to_owned())))
     })

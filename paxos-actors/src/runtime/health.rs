@@ -35,6 +35,8 @@ pub(crate) fn details(router: &Router, service_version: u32) -> NodeDetails {
     details.alarms = router.alarms();
     details.elects_after = router.elects_after();
     details.backups = router.backups.conditions(router.clock.now());
+    details.validities =
+        router.peers.get().map(|peers| peers.links.validities()).unwrap_or_default();
     let drops = drop_status(&router.upkeep.status()).clone();
     details.drops.count = drops.count;
     details.drops.recent = drops.recent.iter().map(DroppedCommand::from).collect();

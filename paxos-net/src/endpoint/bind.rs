@@ -206,6 +206,8 @@ impl Endpoint {
             limits: config.limits,
             service: config.service,
             quic,
+            socket: weak_socket.into(),
+            socket_buffer_bytes: options.socket_buffer_bytes,
             certificate: CurrentCertificate::new(&config.credentials, dialing)?,
             counts: Arc::default(),
             network: network.clone(),
@@ -214,7 +216,7 @@ impl Endpoint {
             stop_callbacks: Default::default(),
         });
         tokio::spawn(admission::accept(shared.clone()));
-        Ok(Endpoint { shared, socket: weak_socket })
+        Ok(Endpoint { shared })
     }
 }
 

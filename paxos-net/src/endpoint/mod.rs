@@ -10,11 +10,10 @@ pub(crate) mod state;
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
 use paxos_core::NodeId;
-use quinn::AsyncUdpSocket;
 use tokio::time::{sleep, timeout};
 
 use self::dial::link::{AddressSource, Link, Links};
@@ -35,7 +34,6 @@ const PORT_CHECK_INTERVAL: Duration = Duration::from_millis(1);
 /// The network endpoint of a node. It works until it is closed or dropped.
 pub struct Endpoint {
     pub(crate) shared: Arc<Shared>,
-    socket: Weak<dyn AsyncUdpSocket>,
 }
 
 impl Endpoint {
@@ -76,7 +74,7 @@ impl Endpoint {
         if timeout(CLOSE_TIMEOUT, self.shared.quic.wait_idle()).await.is_err() {
             self.leave_socket();
         }
-        let socket = self.socket.clone();
+        let socket = self.shared.socket.lock().clone();
         drop(self);
         let released = async {
             while socket.strong_count() > 0 {

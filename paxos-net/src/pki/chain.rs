@@ -2,6 +2,8 @@
 
 use x509_parser::prelude::{FromDer, ParsedExtension, X509Certificate};
 
+use crate::pki::validity::Validity;
+
 /// The fields that place a certificate in a chain.
 #[derive(Debug)]
 pub(crate) struct Certificate {
@@ -10,8 +12,7 @@ pub(crate) struct Certificate {
     /// The name of the issuer in DER format.
     pub(crate) issuer: Vec<u8>,
     pub(crate) serial: Vec<u8>,
-    /// When it expires, in seconds since 1970.
-    pub(crate) expires_s: u64,
+    pub(crate) validity: Validity,
     subject: Vec<u8>,
     key_id: Option<Vec<u8>>,
     issuer_key_id: Option<Vec<u8>>,
@@ -35,7 +36,10 @@ impl Certificate {
             name: parsed.subject().to_string(),
             issuer: parsed.issuer().as_raw().to_vec(),
             serial: parsed.raw_serial().to_vec(),
-            expires_s: parsed.validity().not_after.timestamp().max(0) as u64,
+            validity: Validity {
+                begins_s: parsed.validity().not_before.timestamp().max(0) as u64,
+                expires_s: parsed.validity().not_after.timestamp().max(0) as u64,
+            },
             subject: parsed.subject().as_raw().to_vec(),
             key_id,
             issuer_key_id,
@@ -57,35 +61,39 @@ impl Certificate {
         self.is_issued_by(self)
     }
 
-    /// The first certificate to expire on the path from this one to its root. Of several paths, the
-    /// one that lasts longest counts, and one through a `trusted` authority is preferred.
+    /// The certificates from this one to its root. Of several paths, the one that lasts longest
+    /// counts, and one through a `trusted` authority is preferred.
     ///
     /// All paths are tried, so the certificates must not come from the network.
-    pub(crate) fn first_to_expire<'a>(
+    pub(crate) fn path<'a>(
         &'a self,
         intermediates: &'a [Certificate],
         trusted: &'a [Certificate],
-    ) -> &'a Certificate {
+    ) -> Vec<&'a Certificate> {
         let intermediates = intermediates.iter().map(|certificate| (false, certificate));
         let authorities: Vec<_> =
             intermediates.chain(trusted.iter().map(|certificate| (true, certificate))).collect();
         self.best_path(&authorities).1
     }
 
-    /// Whether the best path has a trusted authority, and its first certificate to expire. Each
-    /// authority comes with whether it is trusted.
-    fn best_path<'a>(&'a self, authorities: &[(bool, &'a Certificate)]) -> (bool, &'a Certificate) {
+    /// Whether the best path has a trusted authority, and its certificates. Each authority comes
+    /// with whether it is trusted.
+    fn best_path<'a>(
+        &'a self,
+        authorities: &[(bool, &'a Certificate)],
+    ) -> (bool, Vec<&'a Certificate>) {
         let (issuers, others): (Vec<_>, Vec<_>) =
             authorities.iter().copied().partition(|(_, authority)| self.is_issued_by(authority));
         let paths = issuers.into_iter().map(|(is_trusted, issuer)| {
             let above = if issuer.is_root() { &[][..] } else { &others[..] };
-            let (has_trusted, first) = issuer.best_path(above);
-            (is_trusted || has_trusted, first)
+            let (has_trusted, path) = issuer.best_path(above);
+            (is_trusted || has_trusted, path)
         });
-        match paths.max_by_key(|(has_trusted, first)| (*has_trusted, first.expires_s)) {
-            Some((has_trusted, first)) if first.expires_s < self.expires_s => (has_trusted, first),
-            Some((has_trusted, _)) => (has_trusted, self),
-            None => (false, self),
-        }
+        let best = paths.max_by_key(|(has_trusted, path)| {
+            (*has_trusted, path.iter().map(|certificate| certificate.validity.expires_s).min())
+        });
+        let (has_trusted, mut path) = best.unwrap_or_default();
+        path.insert(0, self);
+        (has_trusted, path)
     }
 }

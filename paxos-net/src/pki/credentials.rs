@@ -22,6 +22,7 @@ use crate::pki::chain::Certificate;
 use crate::pki::host_name::HostName;
 use crate::pki::identity::{Identity, IdentityError};
 use crate::pki::leaf::{AUTHORITY_FILE, CERTIFICATE_FILE, KEY_FILE, Leaf};
+use crate::pki::validity::{ExpiryWarning, Validity};
 
 /// The certificate and private key of a node or a client, and the authorities that it trusts.
 #[derive(Debug)]
@@ -114,7 +115,10 @@ impl FromStr for Serial {
 }
 
 impl CertificateReport {
-    /// See [`expiry_warning`].
+    /// See [`expiry_warning`]. A report lacks the lifetime of the certificate, so prefer
+    /// [`Credentials::expiry_warning`] or [`certificate_warning`][details].
+    ///
+    /// [details]: crate::wire::NodeDetails::certificate_warning
     pub fn warning(&self, now: SystemTime) -> Option<String> {
         expiry_warning(self.days_left(now))
     }
@@ -282,13 +286,35 @@ impl Credentials {
         self.expiry()?.1
     }
 
+    /// A warning if the certificate or one of its authorities is
+    /// [near its end](Validity::warns_from_s).
+    pub fn expiry_warning(&self, now: SystemTime) -> Option<ExpiryWarning> {
+        let (validities, mut authorities): (Vec<_>, Vec<_>) = self.path().into_iter().unzip();
+        let (position, text) = Validity::most_urgent(&validities, now)?;
+        Some(ExpiryWarning { text, authority: authorities.swap_remove(position) })
+    }
+
+    /// The validity of the certificate, followed by those of its authorities.
+    pub(crate) fn validities(&self) -> Vec<Validity> {
+        self.path().into_iter().map(|(validity, _)| validity).collect()
+    }
+
     /// When the chain ends, and the name of the authority that ends it.
     fn expiry(&self) -> Option<(u64, Option<String>)> {
-        let leaf = Certificate::parse(&self.chain[0])?;
+        let ends = self.path().into_iter().map(|(validity, name)| (validity.expires_s, name));
+        ends.min_by_key(|(expires_s, _)| *expires_s)
+    }
+
+    /// The validity of each certificate from this one to its root, with the name of each authority.
+    fn path(&self) -> Vec<(Validity, Option<String>)> {
+        let Some(leaf) = Certificate::parse(&self.chain[0]) else { return Vec::new() };
         let intermediates = Certificate::parse_all(&self.chain[1..]);
         let trusted = Certificate::parse_all(&self.authorities);
-        let first = leaf.first_to_expire(&intermediates, &trusted);
-        Some((first.expires_s, (first.expires_s < leaf.expires_s).then(|| first.name.clone())))
+        let mut path = vec![(leaf.validity, None)];
+        for authority in &leaf.path(&intermediates, &trusted)[1..] {
+            path.push((authority.validity, Some(authority.name.clone())));
+        }
+        path
     }
 
     /// See [`CertificateReport::trust`]. Each copy of a revocation list has another signature, so

@@ -9,5 +9,7 @@ pub(crate) mod host_name;
 pub mod identity;
 mod leaf;
 pub(crate) mod revocations;
+pub(crate) mod validity;
 
 pub use host_name::{HostName, InvalidHostName};
+pub use validity::{ExpiryWarning, Validity};

@@ -99,8 +99,10 @@ fn is_trusted(verifier: &Verifier, connection: &quinn::Connection) -> bool {
     let Some(chain) = chain_of(connection) else { return false };
     let Some((certificate, rest)) = chain.split_first() else { return false };
     let is_valid_at = |time| verifier.verify_client_cert(certificate, rest, time).is_ok();
-    let end_s =
-        Certificate::parse_all(&chain).iter().map(|certificate| certificate.expires_s).min();
+    let end_s = Certificate::parse_all(&chain)
+        .iter()
+        .map(|certificate| certificate.validity.expires_s)
+        .min();
     let end = UnixTime::since_unix_epoch(Duration::from_secs(end_s.unwrap_or_default()));
     let now = UnixTime::now();
     is_valid_at(now) || (end < now && is_valid_at(end))

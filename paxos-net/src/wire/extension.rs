@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use paxos_core::internal::{CommandPlace, Descent, HistoryMark};
 use paxos_core::{
@@ -16,11 +16,12 @@ use paxos_core::{
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use crate::pki::validity::Validity;
 use crate::wire::backup::{BackupCondition, BackupProgress, LogPage, LogPageFrame, LogPageRequest};
 use crate::wire::codec::Codec;
 use crate::wire::drops::{DroppedCommands, FailurePage};
 use crate::wire::finding::HealthFinding;
-use crate::wire::protocol::Refused;
+use crate::wire::protocol::{NodeReport, Refused};
 
 /// A leader treats a ping with this id as a request to open a session. Other nodes answer the ping,
 /// as do all nodes of [`FrameworkVersion::V1`]. So a client can send it with its hello to every
@@ -147,7 +148,7 @@ pub struct ReceivedHeartbeat {
     pub timeout: Duration,
 }
 
-/// What a node reports in addition to its [`NodeReport`](crate::protocol::NodeReport).
+/// What a node reports in addition to its [`NodeReport`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct NodeDetails {
@@ -207,6 +208,10 @@ pub struct NodeDetails {
     /// The time since its start; `None` before release 0.5.0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub uptime: Option<Duration>,
+    /// The validity of its certificate, followed by those of its authorities; empty before release
+    /// 0.5.0.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub validities: Vec<Validity>,
 }
 
 /// How many commands a node applies, and how long they take.
@@ -266,7 +271,18 @@ impl NodeDetails {
             held_command: None,
             since_hold: None,
             uptime: None,
+            validities: Vec::new(),
         }
+    }
+
+    /// Says when the certificate of the node or one of its authorities expires, if it is
+    /// [near its end](Validity::warns_from_s). A node of an older release reports no lifetime, so
+    /// its warnings begin 60 days before the end.
+    pub fn certificate_warning(&self, report: &NodeReport, now: SystemTime) -> Option<String> {
+        if self.validities.is_empty() {
+            return report.certificate.warning(now);
+        }
+        Validity::most_urgent(&self.validities, now).map(|(_, text)| text)
     }
 }
 

@@ -315,6 +315,18 @@ impl Cluster {
         self.machines.insert(node, machine);
     }
 
+    /// Gives a node a certificate that has 9 of its 100 days left.
+    ///
+    /// # Panics
+    /// If that fails.
+    pub fn age_certificate(&self, node: u64) {
+        let folder = format!("node-{node}");
+        let mut renew = app_command(self.app, ["certs", "renew", &folder, "--days", "100"]);
+        renew.env("PAXOS_CLUSTER", self.file());
+        Machine { clock_offset_s: -91 * 24 * 3600, ..Machine::default() }.apply(&mut renew);
+        run_command(renew).assert_ok();
+    }
+
     /// See [`Machine::can_hang`].
     pub fn hang_file(&self, node: u64) -> PathBuf {
         self.folder().join(format!("hang-{node}"))

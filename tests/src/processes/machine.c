@@ -1,7 +1,8 @@
-/* Loaded before the C library: changes the clock and delays the disk of one process. */
+/* Loaded before the C library: changes the clock, the disk and the threads of one process. */
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <errno.h>
+#include <pthread.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -71,4 +72,33 @@ int fdatasync(int file) {
     hang(file);
     usleep(1000 * sync_delay_ms());
     return real(file);
+}
+
+static _Atomic long threads;
+
+struct work {
+    void *(*run)(void *);
+    void *argument;
+};
+
+static void *run_counted(void *boxed) {
+    struct work work = *(struct work *)boxed;
+    free(boxed);
+    void *result = work.run(work.argument);
+    threads--;
+    return result;
+}
+
+int pthread_create(pthread_t *id, const pthread_attr_t *options, void *(*run)(void *), void *argument) {
+    static int (*real)(pthread_t *, const pthread_attr_t *, void *(*)(void *), void *);
+    if (!real) real = dlsym(RTLD_NEXT, "pthread_create");
+    long limit = number("TEST_THREADS_MAX");
+    if (!limit) return real(id, options, run, argument);
+    if (++threads > limit) {
+        threads--;
+        return EAGAIN;
+    }
+    struct work *work = malloc(sizeof *work);
+    *work = (struct work){run, argument};
+    return real(id, options, run_counted, work);
 }

@@ -24,6 +24,8 @@ pub struct Machine {
     pub can_hang: bool,
     /// Likewise, its [`full_file`](super::Cluster::full_file) leaves no space to resize a file.
     pub can_fill: bool,
+    /// At most this many threads run beside the main thread; 0 means no limit.
+    pub threads_max: u64,
 }
 
 impl Machine {
@@ -37,6 +39,7 @@ impl Machine {
                 .env("LD_PRELOAD", library())
                 .env("TEST_CLOCK_OFFSET_S", self.clock_offset_s.to_string())
                 .env("TEST_CLOCK_STEP_S", self.clock_step_s.to_string())
+                .env("TEST_THREADS_MAX", self.threads_max.to_string())
                 .env("TEST_SYNC_DELAY_MS", self.sync_delay_ms.to_string());
         }
     }

@@ -83,7 +83,7 @@ fn a_cluster_continues_after_all_certificates_have_expired() {
     assert!(fs::read_to_string(key).unwrap().contains("PRIVATE KEY"));
 
     // The status warns before the end.
-    cluster.run(&["certs", "renew", "node-2", "--days", "9"]).assert_ok();
+    cluster.age_certificate(2);
     until("the status shows the end of the new certificate", || {
         let status = cluster.run(&["status"]);
         status.assert_ok().contains("the certificate of node 2 expires in 8 days").then_some(())

@@ -69,7 +69,7 @@ fn doctor_names_frequent_elections_and_different_settings() {
 #[test]
 fn doctor_names_wrong_clocks_slow_disks_and_old_certificates() {
     let mut cluster = Cluster::init();
-    cluster.run(&["certs", "renew", "node-1", "--days", "9"]).assert_ok();
+    cluster.age_certificate(1);
     cluster.set_machine(2, Machine { clock_offset_s: 3600, ..Machine::default() });
     cluster.set_machine(3, Machine { sync_delay_ms: 200, ..Machine::default() });
     cluster.start_all();

@@ -23,6 +23,7 @@ mod drop_reports;
 mod drops;
 mod findings;
 mod hostile_clients;
+mod hosts;
 mod http_client;
 mod http_input;
 mod installation;

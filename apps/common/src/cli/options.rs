@@ -305,14 +305,11 @@ impl Common {
     /// The configuration of a client. Warns if the certificate expires soon.
     fn checked_config(&self) -> anyhow::Result<ClientConfig> {
         let config = self.client_config()?;
-        if let Some(warning) = config.credentials.report().warning(SystemTime::now()) {
+        if let Some(warning) = config.credentials.expiry_warning(SystemTime::now()) {
             let folder = self.identity_folder();
             let folder = folder.display();
-            let advice = match config.credentials.limiting_authority() {
-                Some(authority) => format!("replace its authority {authority}"),
-                None => "renew it".to_owned(),
-            };
-            tracing::warn!(target: LOG_TARGET, "the certificate in {folder} {warning}: {advice}");
+            let warning = warning.with_advice("renew it");
+            tracing::warn!(target: LOG_TARGET, "the certificate in {folder} {warning}");
         }
         Ok(config)
     }

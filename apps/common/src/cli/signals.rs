@@ -2,7 +2,7 @@
 //! stdout that has gone away.
 
 use std::future::Future;
-use std::io::{self, Read};
+use std::io::{self, IsTerminal, Read};
 use std::thread;
 use std::time::Duration;
 
@@ -43,6 +43,27 @@ impl Signals {
             _ = self.terminate.recv() => Exit::Terminated,
         }
     }
+}
+
+/// Lets a server continue after SIGHUP, which tools send to make it read its files again. systemd
+/// takes an end by that signal for a success, and would not restart the server. At a terminal,
+/// SIGHUP means that the terminal has closed, and still ends the process.
+///
+/// Must be called within a tokio runtime.
+pub(crate) fn survive_hangup() -> io::Result<()> {
+    if io::stdin().is_terminal() || io::stdout().is_terminal() || io::stderr().is_terminal() {
+        return Ok(());
+    }
+    let mut hangups = signal(SignalKind::hangup())?;
+    tokio::spawn(async move {
+        while hangups.recv().await.is_some() {
+            stderr::write(
+                "SIGHUP has no effect: new certificates need no signal, and new settings need a \
+                 restart\n",
+            );
+        }
+    });
+    Ok(())
 }
 
 /// Whether this process was started with a signal ignored, as `nohup` does with SIGHUP. Must be

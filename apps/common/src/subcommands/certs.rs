@@ -11,6 +11,7 @@ use paxos_actors::{ClusterFile, node_folder};
 use paxos_core::NodeId;
 use paxos_net::authority::LEAF_LIFE;
 use paxos_net::certs::{self, CERTIFICATE_FILE, CertsError};
+use paxos_net::pki::ExpiryWarning;
 use paxos_net::{
     Authority, CertificateReport, Credentials, HostName, Identity, IdentityRole, Serial,
 };
@@ -428,11 +429,11 @@ fn print(output: &Output, folder: &Path) -> anyhow::Result<()> {
     let report = credentials.report();
     let place = folder.display().to_string();
     print_line(output, &place, Some(folder), identity, &report, &credentials.host_names())?;
-    if let Some(warning) = report.warning(SystemTime::now())
-        && let Some(authority) = credentials.limiting_authority()
+    if let Some(ExpiryWarning { text, authority: Some(authority), .. }) =
+        credentials.expiry_warning(SystemTime::now())
     {
         output.message(format_args!(
-            "{place}: its authority {authority} {warning}: replace the authority, because a \
+            "{place}: its authority {authority} {text}: replace the authority, because a \
              renewal does not extend it"
         ));
     }

@@ -17,7 +17,7 @@ use tracing::{info, warn};
 use crate::cli::exit::Exit;
 use crate::cli::options::{NodeOptions, parse_seconds};
 use crate::cli::output::announce;
-use crate::cli::signals::{Signals, stdin_closed};
+use crate::cli::signals::{Signals, stdin_closed, survive_hangup};
 use crate::local_cluster::controls;
 use crate::local_cluster::cut_off::CutOff;
 use crate::subcommands::migrate;
@@ -94,6 +94,7 @@ impl ServeCommand {
             if self.demo {
                 actix_rt::spawn(cut_off.switch_on_signals()?);
             }
+            survive_hangup()?;
             Signals::catch()
         })?;
         let started = runtime.block_on(async {

@@ -1,6 +1,7 @@
 //! `status`: shows the leader and the state of every node.
 
 use std::collections::BTreeMap;
+use std::time::SystemTime;
 
 use clap::Args;
 use paxos_core::NodeId;
@@ -46,7 +47,8 @@ impl StatusCommand {
         let status = &health.status;
         let versions = ClusterVersions(health.details.clone());
         let result = StatusResult::new(&health, &versions, self.stop_verdict(&health)?);
-        let lines = [vec![table(status)], versions.lines(), result.priorities(), result.health()];
+        let table = table_with(status, |node| certificate_warning(&health, NodeId(node.node)));
+        let lines = [vec![table], versions.lines(), result.priorities(), result.health()];
         output.result(lines.concat().join("\n"), &result)?;
         for line in status.nodes.iter().filter(|line| !line.up) {
             let why = line.why.as_deref().unwrap_or("no answer");
@@ -186,8 +188,21 @@ impl<'a> StatusResult<'a> {
     }
 }
 
-/// The state as a table.
+fn certificate_warning(health: &ClusterHealth, node: NodeId) -> Option<String> {
+    let report = health.reports.get(&node)?.as_ref().ok()?;
+    health.details.get(&node)?.certificate_warning(report, SystemTime::now())
+}
+
+/// The state as a table. It lacks the lifetimes of the certificates, so its warnings about them
+/// begin 60 days before their end.
 pub fn table(status: &ClusterStatus) -> String {
+    table_with(status, |node| node.certificate_days.and_then(expiry_warning))
+}
+
+fn table_with(
+    status: &ClusterStatus,
+    certificate_warning: impl Fn(&NodeStatus) -> Option<String>,
+) -> String {
     let width = status.nodes.iter().map(|node| node.addr.len()).max().unwrap_or(0).max(7);
     // The slots of a restored cluster have 16 digits.
     let slots = status.nodes.iter().flat_map(|node| [node.chosen, node.applied, node.saved]);
@@ -219,7 +234,7 @@ pub fn table(status: &ClusterStatus) -> String {
         text.push_str(&format!("\nnode {node} has raised {alarms}: see its log"));
     }
     for node in &status.nodes {
-        if let Some(warning) = node.certificate_days.and_then(expiry_warning) {
+        if let Some(warning) = certificate_warning(node) {
             let node = node.node;
             text.push_str(&format!("\nthe certificate of node {node} {warning}"));
         }

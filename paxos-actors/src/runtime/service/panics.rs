@@ -11,6 +11,8 @@ use paxos_core::encoding::marks;
 use paxos_core::{Slot, Value};
 use thiserror::Error;
 
+use crate::shortage;
+
 use super::logged_command::LoggedCommand;
 
 type Decoder = fn(&Value) -> Vec<LoggedCommand>;
@@ -32,7 +34,7 @@ pub(super) enum ServiceCall {
 pub(crate) struct SlotPanic {
     /// The message, the slot and the call.
     description: String,
-    advice: &'static str,
+    advice: String,
 }
 
 thread_local! {
@@ -147,6 +149,7 @@ fn report(slot: Slot, value: &Value, decode: Decoder, message: &str) -> SlotPani
              again"
         }
     };
+    let advice = if shortage::is_quoted_in(message) { shortage::advice() } else { advice.into() };
     SlotPanic { description: format!("the service panicked ({message}) {place}"), advice }
 }
 

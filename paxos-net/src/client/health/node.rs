@@ -41,7 +41,7 @@ impl HealthFinding {
             );
             add(Symptom::Starting, &text);
         }
-        if let Some(warning) = report.certificate.warning(SystemTime::now()) {
+        if let Some(warning) = details.certificate_warning(report, SystemTime::now()) {
             let advice = "run `certs renew`, or replace its authority if `certs show` names that";
             add(Symptom::Certificate, &format!("its certificate {warning}: {advice}"));
         }

@@ -19,6 +19,7 @@ use crate::endpoint::dial::link_state::LinkState;
 use crate::endpoint::dial::task::keep_dialing;
 use crate::endpoint::state::Shared;
 use crate::pki::credentials::CertificateReport;
+use crate::pki::validity::Validity;
 use crate::transport::addresses::canonical;
 use crate::wire::close::Close;
 use crate::wire::frame::{CONTROL, PEER_FRAME_MAX};
@@ -185,6 +186,12 @@ impl Links {
     /// The certificate of this node, unless its endpoint is closed.
     pub fn certificate(&self) -> Option<CertificateReport> {
         self.shared.upgrade().map(|shared| shared.certificate.report())
+    }
+
+    /// See [`NodeDetails::validities`](crate::wire::NodeDetails::validities). The list is empty if
+    /// the endpoint is closed.
+    pub fn validities(&self) -> Vec<Validity> {
+        self.shared.upgrade().map(|shared| shared.certificate.validities()).unwrap_or_default()
     }
 
     /// Measures each link. Some values refer to the previous call, which should be

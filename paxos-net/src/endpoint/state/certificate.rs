@@ -8,6 +8,7 @@ use tokio::sync::watch;
 
 use crate::endpoint::state::Shared;
 use crate::pki::credentials::{CertificateReport, Credentials};
+use crate::pki::validity::Validity;
 use crate::transport::congestion::CongestionControl;
 use crate::transport::connection_ids::{seed_first_ids, seed_tokens};
 use crate::transport::first_packets::AuthenticFirstPackets;
@@ -53,6 +54,7 @@ pub(crate) struct CurrentCertificate {
     /// Verifies the certificates of others. Every connection verifies again after a change.
     verifier: watch::Sender<Verifier>,
     report: Mutex<CertificateReport>,
+    validities: Mutex<Vec<Validity>>,
 }
 
 impl CurrentCertificate {
@@ -61,11 +63,16 @@ impl CurrentCertificate {
             dialing: Mutex::new(dialing),
             verifier: watch::Sender::new(tls::verifier(credentials)?),
             report: Mutex::new(credentials.report()),
+            validities: Mutex::new(credentials.validities()),
         })
     }
 
     pub(crate) fn report(&self) -> CertificateReport {
         self.report.lock().clone()
+    }
+
+    pub(crate) fn validities(&self) -> Vec<Validity> {
+        self.validities.lock().clone()
     }
 
     /// The verifier of certificates, with a notification when it changes.
@@ -80,6 +87,7 @@ impl CurrentCertificate {
     fn replace(&self, credentials: &Credentials, dialing: DialConfig) -> Result<(), TlsError> {
         *self.dialing.lock() = dialing;
         *self.report.lock() = credentials.report();
+        *self.validities.lock() = credentials.validities();
         self.verifier.send_replace(tls::verifier(credentials)?);
         Ok(())
     }

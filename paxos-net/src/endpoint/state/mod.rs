@@ -8,11 +8,13 @@ pub mod counts;
 pub(super) mod node_addresses;
 pub(super) mod peer_registry;
 pub mod service;
+pub(crate) mod socket;
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
+use quinn::AsyncUdpSocket;
 
 use crate::transport::congestion::CongestionControl;
 use crate::transport::limits::Limits;
@@ -37,6 +39,9 @@ pub(crate) struct Shared {
     pub(crate) clients: ClientRegistry,
     pub(crate) service: Arc<dyn Service>,
     pub(super) quic: quinn::Endpoint,
+    /// The socket of `quic`. Its port is free once the socket is dropped.
+    pub(super) socket: Mutex<Weak<dyn AsyncUdpSocket>>,
+    pub(super) socket_buffer_bytes: usize,
     pub(super) certificate: CurrentCertificate,
     pub(crate) counts: Arc<Counts>,
     pub(super) network: Network,

@@ -173,8 +173,9 @@ impl DoctorCommand {
 
     fn ask_nodes(&self, problems: &mut Vec<Problem>) -> anyhow::Result<Answers> {
         let config = self.common.client_config()?;
-        if let Some(warning) = config.credentials.report().warning(SystemTime::now()) {
-            let text = format!("the certificate of this client {warning}: renew it");
+        if let Some(warning) = config.credentials.expiry_warning(SystemTime::now()) {
+            let text =
+                format!("the certificate of this client {}", warning.with_advice("renew it"));
             problems.push(Problem::new(Check::Certificate, None, text));
         }
         let round_trip =
