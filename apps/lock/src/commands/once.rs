@@ -23,10 +23,10 @@ Examples:
 /// `lock run`.
 ///
 /// The period begins with the start of the command. It survives restarts of the cluster and changes
-/// of its leader; after these, the clocks of the hosts also count. A call that comes up to a tenth of
-/// the period early, but at most 55s, counts as on time. So a scheduler that calls once per period
-/// gets a run each time. For a daily job in a time zone with daylight saving time, use --every 22h:
-/// one day of the year has only 23 hours.
+/// of its leader; after these, the clocks of the hosts also count. A call that comes up to a tenth
+/// of the period early, but at most 55s, counts as on time. So a scheduler that calls once per
+/// period gets a run each time. For a daily job in a time zone with daylight saving time, use
+/// --every 22h: one day of the year has only 23 hours.
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
 pub struct RunOnce {
