@@ -2,9 +2,12 @@
 
 use std::env;
 use std::ffi::OsStr;
-use std::io;
-use std::path::PathBuf;
+use std::fs::File;
+use std::io::{self, Read};
+use std::os::unix::ffi::OsStrExt;
+use std::path::{Path, PathBuf};
 
+use paxos_app::escape::escape_text;
 use paxos_app::stderr;
 use rustix::fs::{Access, access};
 use rustix::io::Errno;
@@ -17,29 +20,69 @@ pub const NOT_EXECUTABLE: u8 = 126;
 /// Where programs are without `PATH`.
 const DEFAULT_PATH: &str = "/bin:/usr/bin";
 
+/// Linux reads this many bytes of a script to find its interpreter.
+const FIRST_LINE_MAX: u64 = 256;
+
 /// The file of a program, as a shell finds it.
 ///
 /// # Errors
-/// If the file does not exist, or cannot be executed.
+/// If the file or the interpreter in its first line does not exist, or cannot be executed.
 pub fn find(name: &OsStr) -> io::Result<PathBuf> {
+    search(name, |path| check_file(path).and_then(|()| check_interpreter(path)))
+}
+
+/// Prints why a program was not started. Returns the exit code that a shell has then.
+pub fn report(name: &OsStr, error: &io::Error) -> u8 {
+    let text = format!("lock: {} cannot be started: {error}\n", name.display());
+    stderr::write(escape_text(&text).into_owned());
+    if error.kind() == io::ErrorKind::NotFound { NOT_FOUND } else { NOT_EXECUTABLE }
+}
+
+/// The first file with this name that passes the check.
+fn search(name: &OsStr, check: impl Fn(&Path) -> io::Result<()>) -> io::Result<PathBuf> {
     let folders = env::var_os("PATH").unwrap_or_else(|| DEFAULT_PATH.into());
     let paths: Vec<PathBuf> = if name.as_encoded_bytes().contains(&b'/') {
         vec![name.into()]
     } else {
         env::split_paths(&folders).map(|folder| folder.join(name)).collect()
     };
-    let mut error = Errno::NOENT;
+    let mut last_error = Errno::NOENT.into();
     for path in paths.into_iter().filter(|path| path.exists()) {
-        if path.is_file() && access(&path, Access::EXEC_OK).is_ok() {
-            return Ok(path);
+        match check(&path) {
+            Ok(()) => return Ok(path),
+            Err(error) => last_error = error,
         }
-        error = Errno::ACCESS;
     }
-    Err(error.into())
+    Err(last_error)
 }
 
-/// Prints why a program was not started. Returns the exit code that a shell has then.
-pub fn report(name: &OsStr, error: &io::Error) -> u8 {
-    stderr::write(format!("lock: {}: {error}\n", name.to_string_lossy()));
-    if error.kind() == io::ErrorKind::NotFound { NOT_FOUND } else { NOT_EXECUTABLE }
+fn check_file(path: &Path) -> io::Result<()> {
+    if !path.metadata()?.is_file() {
+        return Err(Errno::ACCESS.into());
+    }
+    Ok(access(path, Access::EXEC_OK)?)
+}
+
+/// Checks the program after `#!`, and NAME in `#!/usr/bin/env NAME`. In doubt, the check passes.
+fn check_interpreter(script: &Path) -> io::Result<()> {
+    let mut head = Vec::new();
+    // A program need not be readable.
+    File::open(script).and_then(|file| file.take(FIRST_LINE_MAX).read_to_end(&mut head)).ok();
+    let end = head.iter().position(|byte| matches!(byte, b'\n' | 0));
+    let Some(line) = end.and_then(|end| head[..end].strip_prefix(b"#!")) else { return Ok(()) };
+    let words = line.split(|byte| matches!(byte, b' ' | b'\t')).filter(|word| !word.is_empty());
+    let words: Vec<_> = words.map(OsStr::from_bytes).collect();
+    let Some(interpreter) = words.first().map(Path::new) else { return Ok(()) };
+    let named = |name: &OsStr, error: io::Error| {
+        io::Error::new(error.kind(), format!("its interpreter {}: {error}", name.display()))
+    };
+    check_file(interpreter).map_err(|error| named(interpreter.as_os_str(), error))?;
+    if let [_, name] = words[..]
+        && interpreter.ends_with("env")
+        && !name.as_bytes().starts_with(b"-")
+        && !name.as_bytes().contains(&b'=')
+    {
+        search(name, check_file).map_err(|error| named(name, error))?;
+    }
+    Ok(())
 }
