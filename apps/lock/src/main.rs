@@ -21,6 +21,7 @@ use crate::commands::acquire::AcquireLock;
 use crate::commands::child::Child;
 use crate::commands::demo;
 use crate::commands::fence::Fence;
+use crate::commands::guard_process::GuardProcess;
 use crate::commands::list::ListLocks;
 use crate::commands::once::RunOnce;
 use crate::commands::queue::ShowQueue;
@@ -71,6 +72,8 @@ enum Command {
     #[command(after_help = demo::EXAMPLES)]
     Demo,
     #[command(hide = true)]
+    Guard(GuardProcess),
+    #[command(hide = true)]
     Child(Child),
 }
 
@@ -93,6 +96,7 @@ fn run(command: Command, output: &Output) -> anyhow::Result<ExitCode> {
         Command::Run(run) => return run.run(output),
         Command::Once(once) => return once.run(output),
         Command::Child(child) => return Ok(ExitCode::from(child.run()?)),
+        Command::Guard(guard) => guard.run(output),
         Command::Acquire(acquire) => return acquire.run(output),
         Command::Renew(session) => session.renew(output),
         Command::Release(release) => release.run(output),

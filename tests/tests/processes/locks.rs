@@ -188,9 +188,10 @@ fn the_lock_is_released_if_the_command_cannot_be_started() {
     Process::start(command("1h", fits)).wait().assert_error(126, &["cannot be started"]);
     await_free(&cluster, 1);
 
+    // Neither `lock run` nor its guard needs a thread.
     let mut without_threads = command("1h", 0);
     without_threads.env("RUST_MIN_STACK", (usize::MAX / 4).to_string());
-    Process::start(without_threads).wait().assert_error(126, &["cannot be started"]);
+    Process::start(without_threads).wait().assert_ok();
     await_free(&cluster, 2);
 }
 

@@ -32,6 +32,7 @@ mod kills;
 mod leadership_transfer;
 mod lease;
 mod lock_answers;
+mod lock_jobs;
 mod lock_options;
 mod lock_waits;
 mod locks;

@@ -40,6 +40,11 @@ impl ControlGroup {
         works.then_some(group)
     }
 
+    /// The control group that another process has created in this folder.
+    pub fn at(folder: PathBuf) -> ControlGroup {
+        ControlGroup { folder }
+    }
+
     /// Its folder in the file system.
     pub fn folder(&self) -> &Path {
         &self.folder

@@ -9,7 +9,7 @@ use rustix::process::{Pid, Signal, kill_process, test_kill_process};
 #[derive(Clone, Debug)]
 pub struct ProcessInfo {
     pub id: i32,
-    /// Its name; on Linux, the first 15 characters.
+    /// Its name; on Linux, the first 15 bytes.
     pub name: String,
     /// The letter that `ps` shows.
     pub state: char,
@@ -19,6 +19,11 @@ pub struct ProcessInfo {
 }
 
 impl ProcessInfo {
+    /// Names these processes for a message.
+    pub fn list(processes: &[ProcessInfo]) -> String {
+        processes.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
+    }
+
     /// Whether a signal has stopped it.
     pub fn is_stopped(&self) -> bool {
         matches!(self.state, 'T' | 't')

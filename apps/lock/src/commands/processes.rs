@@ -1,28 +1,36 @@
 //! The processes of this machine.
 
+use std::collections::{BTreeSet, VecDeque};
+
 use rustix::process::{Pid, getpid};
 
 use crate::commands::process_info::ProcessInfo;
 use crate::commands::system;
 
-/// The running processes that this process has started, directly or indirectly. They include those
-/// that have left the process group of their command.
+/// The running processes that this process has started, directly or indirectly.
 pub fn descendants() -> Vec<ProcessInfo> {
-    let mut others: Vec<_> =
-        system::processes().into_iter().filter(|process| !process.is_zombie()).collect();
-    let mut found: Vec<ProcessInfo> = Vec::new();
-    let this = getpid().as_raw_nonzero().get();
-    loop {
-        let is_child = |process: &ProcessInfo| {
-            process.parent == this || found.iter().any(|known| known.id == process.parent)
-        };
-        let (children, rest): (Vec<_>, Vec<_>) = others.into_iter().partition(is_child);
-        if children.is_empty() {
-            return found;
+    with_descendants(children_of(getpid()))
+}
+
+/// The children of a process, also those that have ended and were not reaped.
+pub fn children_of(parent: Pid) -> Vec<ProcessInfo> {
+    children(parent.as_raw_nonzero().get(), &mut None)
+}
+
+/// The running processes among `roots` and their descendants. The roots come first.
+pub fn with_descendants(roots: Vec<ProcessInfo>) -> Vec<ProcessInfo> {
+    let mut all = None;
+    let mut seen = BTreeSet::new();
+    let mut found = Vec::new();
+    let mut waiting = VecDeque::from(roots);
+    while let Some(process) = waiting.pop_front() {
+        if seen.insert(process.id) {
+            waiting.extend(children(process.id, &mut all));
+            found.push(process);
         }
-        found.extend(children);
-        others = rest;
     }
+    found.retain(|process| !process.is_zombie());
+    found
 }
 
 /// The process group of this process, unless it began outside this container. Its id is 0 then,
@@ -38,6 +46,14 @@ pub fn in_group(group: Pid) -> Vec<ProcessInfo> {
         .into_iter()
         .filter(|process| process.group == group && !process.is_zombie())
         .collect()
+}
+
+/// `all` keeps the list of all processes for further calls, if the system offers no other.
+fn children(parent: i32, all: &mut Option<Vec<ProcessInfo>>) -> Vec<ProcessInfo> {
+    system::children(parent).unwrap_or_else(|| {
+        let all = all.get_or_insert_with(system::processes);
+        all.iter().filter(|process| process.parent == parent).cloned().collect()
+    })
 }
 
 #[cfg(test)]

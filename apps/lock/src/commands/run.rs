@@ -1,12 +1,11 @@
 //! `run`: runs a command only as long as a lock is held.
 
 use std::env;
-use std::ffi::{OsStr, OsString};
+use std::ffi::OsString;
 use std::io;
 use std::os::unix::fs::MetadataExt;
-use std::os::unix::process::CommandExt;
-use std::path::{Path, PathBuf};
-use std::process::{Command, ExitCode};
+use std::path::PathBuf;
+use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
@@ -24,12 +23,12 @@ use tokio::time::timeout;
 
 use crate::commands::acquire_options::LockOptions;
 use crate::commands::control_group::ControlGroup;
+use crate::commands::job::JobSpec;
+use crate::commands::job_signals::{catch_signals, exit_code};
 use crate::commands::period_options::{PeriodOptions, report_skip};
-use crate::commands::process_group::ProcessGroup;
-use crate::commands::program::{self, NOT_EXECUTABLE};
+use crate::commands::program;
 use crate::commands::shared::{HELD, check_wait_ends, not_acquired};
-use crate::commands::supervision::{CommandEnd, Supervision, Treatment, catch_signals, exit_code};
-use crate::commands::system::this_program;
+use crate::commands::supervision::{CommandEnd, Supervision, Treatment};
 use crate::commands::waiting::{WaitEnd, wait_for_lock};
 
 /// How long to wait for the acknowledgement when a lock is released early.
@@ -44,24 +43,26 @@ Examples:
 /// Run a command while holding a lock, and exit with the command's exit code
 ///
 /// The command gets PAXOS_LOCK_TOKEN, PAXOS_LOCK_NAME and PAXOS_LOCK_SESSION in its environment.
-/// The lock is lost if no renewal was acknowledged for ttl minus grace. The command then gets
-/// SIGTERM, and SIGKILL at the end of the ttl. No other client can get the lock before that moment,
-/// unless an admin releases it. The exit code is then 76.
+/// The job is the command with all processes that it starts, also in other process groups and
+/// sessions. Processes that still run one second after the command has ended get SIGTERM, and
+/// SIGKILL after the grace period, unless -o is given. The lock is released when they have ended.
 ///
-/// If `lock run` itself is suspended (SIGSTOP, or a suspended machine), it cannot stop the command
-/// in time. Only the fencing token protects the resource then: the resource must store the highest
-/// token that it has seen, and reject lower ones.
+/// The lock is lost if no renewal was acknowledged for ttl minus grace. Each process of the job
+/// then gets SIGTERM, and SIGKILL at the end of the ttl. No other client can get the lock before
+/// that moment, unless an admin releases it. The exit code is then 76. If `lock run` is killed, its
+/// guard process stops the job in the same way.
 ///
-/// All processes that the command has started are stopped together when the lock is lost. Processes
-/// of its process group that still run one second after the command has ended are killed, unless -o
-/// is given. Other clients can see the command line in `lock show` and `lock queue`.
+/// If `lock run` itself is suspended (SIGSTOP, or a suspended machine), or killed together with its
+/// guard, the job is not stopped in time. Only the fencing token protects the resource then: the
+/// resource must store the highest token that it has seen, and reject lower ones.
 ///
-/// SIGINT, SIGTERM, SIGHUP and SIGQUIT are forwarded to the group. If `lock run` is killed, Linux
-/// kills the command too, but not its child processes.
+/// SIGTERM is forwarded to the whole job, and SIGINT, SIGHUP and SIGQUIT to the process group of
+/// the command. Other signals, such as SIGUSR1, reach only the command. Other clients can see the
+/// command line in `lock show` and `lock queue`.
 ///
 /// A command of another user, such as sudo, can be stopped by root, and in services of `systemd
-/// --user`, where `lock run` creates a control group. It continues if `lock run` is killed.
-/// Elsewhere, run `lock run` itself as that user.
+/// --user`, where `lock run` creates a control group. Elsewhere, run `lock run` itself as that
+/// user.
 ///
 /// The command can use the terminal. Ctrl-Z stops it without renewing the lock, and `fg` continues
 /// it if the lock is still held. The exit code is 127 if the command does not exist, and 126 if it
@@ -89,7 +90,7 @@ pub struct RunOptions {
     #[command(flatten)]
     lock: LockOptions,
 
-    /// First signal to the command when the lock is lost
+    /// First signal to the job when the lock is lost or `lock run` is killed
     #[arg(long, value_enum, default_value_t = OnLost::Term, help_heading = "Session")]
     on_lost: OnLost,
 
@@ -188,23 +189,16 @@ impl RunOptions {
         let name = &self.lock.name;
         let token = guard.token();
         let treatment = Treatment {
-            on_lost: if self.on_lost == OnLost::Kill { Signal::KILL } else { Signal::TERM },
+            kills_at_once: self.on_lost == OnLost::Kill,
             grace: options.times.grace,
             leaves_processes: self.leave_processes,
         };
-        let child = self.child(&guard, control_group.as_ref().map(ControlGroup::folder));
-        let exit = match child.and_then(|child| ProcessGroup::start(child, control_group)) {
-            Ok(group) => {
-                let supervision = Supervision::new(&guard, group, treatment, output);
-                let end = supervision.run(&mut signals).await;
-                self.finish(guard, end, period.is_some(), locks, output).await
-            }
-            Err(error) => {
-                close_briefly(locks, guard).await;
-                stderr::write(format!("lock: the command cannot be started: {error}\n"));
-                Ok(ExitCode::from(NOT_EXECUTABLE))
-            }
+        let spec = self.job(&guard, control_group);
+        let end = match Supervision::start(&guard, spec, treatment, output).await {
+            Ok(supervision) => supervision.run(&mut signals).await,
+            Err(error) => Err(error),
         };
+        let exit = self.finish(guard, end, period.is_some(), locks, output).await;
         if output.verbose > 0 {
             output.message(format_args!("{name} was held with token {token}"));
         }
@@ -236,7 +230,7 @@ impl RunOptions {
         })
     }
 
-    /// Releases the lock after the command has ended.
+    /// Releases the lock after the job has ended, or has failed to start.
     async fn finish(
         &self,
         guard: Guard,
@@ -270,9 +264,9 @@ impl RunOptions {
                 Ok(Exit::LockLost.into())
             }
             Err(error) => {
+                // For `lock once --retry-killed`, another host starts the command.
                 close_briefly(locks, guard).await;
-                let message = format!("the exit status of the command is unknown: {error}");
-                Err(Fault::new(Exit::Internal, message).into())
+                Ok(ExitCode::from(program::report(&self.command_line()[0], &error)))
             }
         }
     }
@@ -318,26 +312,17 @@ impl RunOptions {
         (changes && !user.is_root()).then_some(program)
     }
 
-    /// The command, wrapped in `lock child`, which ties its lifetime to this process.
-    fn child(&self, guard: &Guard, control_group: Option<&Path>) -> io::Result<Command> {
+    /// The command with its environment.
+    fn job(&self, guard: &Guard, control_group: Option<ControlGroup>) -> JobSpec {
         let held = env::var(HELD).unwrap_or_default();
         let held = format!("{held} {}/{}", guard.session(), self.lock.name);
-        let mut command = Command::new(this_program()?);
-        command
-            .arg0("lock")
-            .args(["child", "--parent", &std::process::id().to_string()])
-            .args(
-                control_group
-                    .iter()
-                    .flat_map(|group| [OsStr::new("--control-group"), group.as_os_str()]),
-            )
-            .arg("--")
-            .args(self.command_line())
-            .env(HELD, held.trim_start())
-            .env("PAXOS_LOCK_NAME", &self.lock.name)
-            .env("PAXOS_LOCK_TOKEN", guard.token().to_string())
-            .env("PAXOS_LOCK_SESSION", guard.session().to_string());
-        Ok(command)
+        let variables = vec![
+            (HELD, held.trim_start().to_owned()),
+            ("PAXOS_LOCK_NAME", self.lock.name.clone()),
+            ("PAXOS_LOCK_TOKEN", guard.token().to_string()),
+            ("PAXOS_LOCK_SESSION", guard.session().to_string()),
+        ];
+        JobSpec { line: self.command_line(), variables, control_group }
     }
 
     async fn release(&self, guard: Guard, output: &Output, code: u8) -> anyhow::Result<ExitCode> {

@@ -1,6 +1,5 @@
-//! Other Unix systems: `ps` lists the processes, and nothing ties them to this one. So a command
-//! continues if `lock run` is killed, and a process is lost from view once it has left the process
-//! group and its parent has ended.
+//! Other Unix systems: `ps` lists the processes, and nothing ties them to this one. So a process is
+//! lost from view once it has left the process group of the command and its parent has ended.
 
 use std::io;
 use std::os::unix::process::CommandExt;
@@ -12,6 +11,8 @@ use rustix::process::Pid;
 
 use crate::commands::process_info::ProcessInfo;
 
+pub const KEEPS_ORPHANS: bool = false;
+
 /// The process with this id.
 pub fn process(id: i32) -> Option<ProcessInfo> {
     processes().into_iter().find(|process| process.id == id)
@@ -22,12 +23,20 @@ pub fn processes() -> Vec<ProcessInfo> {
     list().unwrap_or_default()
 }
 
+pub fn children(_: i32) -> Option<Vec<ProcessInfo>> {
+    None
+}
+
 pub fn adopt_orphans() {}
 
 pub fn reap_orphans(_: Pid) {}
 
 pub fn die_with_parent() -> io::Result<()> {
     Ok(())
+}
+
+pub fn further_signals() -> impl Iterator<Item = i32> {
+    std::iter::empty()
 }
 
 pub fn this_program() -> io::Result<PathBuf> {
