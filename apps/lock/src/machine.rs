@@ -90,6 +90,15 @@ pub enum LockCommand {
         /// Its new [`ClientInfo::command`].
         command: Option<String>,
     },
+    /// Renews a session, and forgets the start that it has recorded with its present grant. The
+    /// period is then not used up. Send it only if the command has certainly not run. Without such
+    /// a start, it only renews the session. Since version 4.
+    WithdrawStart {
+        /// The session that holds the lock.
+        session: LockSession,
+        /// The lock.
+        name: String,
+    },
 }
 
 /// The result of a successful command.
@@ -215,7 +224,7 @@ pub struct LockService {
 
 impl StateMachine for LockServiceV2 {
     const NAME: &'static str = "lock";
-    const VERSION: u32 = 3;
+    const VERSION: u32 = 4;
     const STREAMS_SNAPSHOTS: bool = true;
     type Command = LockCommand;
     type Reply = Result<Done, LockServiceError>;
@@ -223,7 +232,11 @@ impl StateMachine for LockServiceV2 {
     type Answer = Answer;
 
     fn introduced_in(command: &LockCommand) -> u32 {
-        if matches!(command, LockCommand::Amend { .. }) { 2 } else { 1 }
+        match command {
+            LockCommand::WithdrawStart { .. } => 4,
+            LockCommand::Amend { .. } => 2,
+            _ => 1,
+        }
     }
 
     fn apply(&mut self, context: &mut Context<'_>, command: LockCommand) -> Self::Reply {
@@ -245,6 +258,15 @@ impl StateMachine for LockServiceV2 {
                 Ok(Done::Renewed)
             }
             LockCommand::Amend { .. } => Ok(Done::Renewed),
+            LockCommand::WithdrawStart { session, name } => {
+                state.sessions.renew(expiry, session, context.identity)?;
+                if let Some(lock) = state.locks.get_held(&name)
+                    && lock.holders.contains_key(&session)
+                {
+                    state.starts.withdraw(&name, lock.last);
+                }
+                Ok(Done::Renewed)
+            }
             LockCommand::Release { session, name, token } => {
                 state.release(context, session, name, token)
             }

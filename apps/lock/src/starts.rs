@@ -18,7 +18,8 @@ const TOLERANCE_MAX: Duration = Duration::from_secs(55);
 
 /// The last start of each command, by the name of its lock.
 ///
-/// Invariant: a start stays in the table until its period is over in replicated time.
+/// Invariant: a start stays in the table until its period is over in replicated time, unless its
+/// own session withdraws it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct StartTable {
     starts: BTreeMap<String, Start>,
@@ -174,6 +175,14 @@ impl StartTable {
     pub(crate) fn end(&mut self, name: &str, token: Token) {
         if let Some(start) = self.starts.get_mut(name).filter(|start| start.token == token) {
             start.has_ended = true;
+        }
+    }
+
+    /// Forgets the start under the lock with this token, because its command has not run.
+    pub(crate) fn withdraw(&mut self, name: &str, token: Token) {
+        if let Some(start) = self.starts.get(name).filter(|start| start.token == token) {
+            self.ends.remove(&(start.period_end, name.to_owned()));
+            self.starts.remove(name);
         }
     }
 

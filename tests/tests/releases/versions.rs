@@ -18,7 +18,8 @@ fn every_app_prints_its_versions() {
     for app in APPS {
         let output = SampleCluster::empty(app).run("--version");
         let service = match app {
-            "chat" | "lock" => "service version 3",
+            "chat" => "service version 3",
+            "lock" => "service version 4",
             _ => "service version 2",
         };
         let versions = VERSIONS.replace("service version 2", service);

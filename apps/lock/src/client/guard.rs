@@ -107,6 +107,17 @@ impl Guard {
         }
     }
 
+    /// Takes back the start of a command that runs once per period, so that the next call may start
+    /// it. Call it only if the command has certainly not run. The lock stays held.
+    ///
+    /// # Errors
+    /// [`AcquireError`], also if the cluster runs a version of the service before 4.
+    pub async fn withdraw_start(&self) -> Result<(), AcquireError> {
+        let Hold { client, name, session, .. } = &*self.hold;
+        let withdrawal = LockCommand::WithdrawStart { session: *session, name: name.clone() };
+        client.execute(&withdrawal).await.map(drop)
+    }
+
     /// Releases the lock and waits for the acknowledgement.
     ///
     /// # Errors

@@ -11,8 +11,8 @@ use lock::client::Grant;
 use lock::{LockSession, Token};
 
 use crate::commands::acquire_options::LockOptions;
-use crate::commands::shared::{check_wait_ends, not_acquired, with_locks};
 use crate::commands::job_signals::{catch_signals, exit_code};
+use crate::commands::shared::{check_wait_ends, not_acquired, with_locks};
 use crate::commands::waiting::{WaitEnd, abandon, wait_for_lock};
 
 const EXAMPLES: &str = "\

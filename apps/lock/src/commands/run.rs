@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 use lock::client::Grant;
-use lock::{AcquireError, AcquireOptions, Guard, LockClient, LockServiceError, Wait};
+use lock::{AcquireError, AcquireOptions, Guard, LockClient, LockServiceError, Period, Wait};
 use paxos_app::app::block_on;
 use paxos_app::exit::{Exit, Fault};
 use paxos_app::options::Common;
@@ -198,7 +198,7 @@ impl RunOptions {
             Ok(supervision) => supervision.run(&mut signals).await,
             Err(error) => Err(error),
         };
-        let exit = self.finish(guard, end, period.is_some(), locks, output).await;
+        let exit = self.finish(guard, end, options.period, locks, output).await;
         if output.verbose > 0 {
             output.message(format_args!("{name} was held with token {token}"));
         }
@@ -235,13 +235,13 @@ impl RunOptions {
         &self,
         guard: Guard,
         end: io::Result<CommandEnd>,
-        is_periodic: bool,
+        period: Option<Period>,
         locks: &LockClient,
         output: &Output,
     ) -> anyhow::Result<ExitCode> {
         match end {
             Ok(CommandEnd { loss: None, code, interrupted, was_killed }) => {
-                let exit = if is_periodic && was_killed {
+                let exit = if period.is_some() && was_killed {
                     // `lock once --retry-killed` starts the command again.
                     close_briefly(locks, guard).await;
                     Ok(ExitCode::from(code))
@@ -264,7 +264,14 @@ impl RunOptions {
                 Ok(Exit::LockLost.into())
             }
             Err(error) => {
-                // For `lock once --retry-killed`, another host starts the command.
+                // With `--retry-killed`, the next call starts the command anyway. The period may
+                // then belong to an earlier command that has run, so it must stay.
+                if period.is_some_and(|period| !period.repeats_killed)
+                    && let Err(refusal) = guard.withdraw_start().await
+                {
+                    let warning = "warning: the failed start may have used up the period";
+                    output.message(format_args!("{warning}: {refusal}"));
+                }
                 close_briefly(locks, guard).await;
                 Ok(ExitCode::from(program::report(&self.command_line()[0], &error)))
             }

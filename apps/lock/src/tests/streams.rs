@@ -126,6 +126,7 @@ fn replicas_agree_and_survive_snapshots() {
                     let ttl = Some(Duration::from_secs(random.below(30)));
                     LockCommand::Amend { session, ttl, command: None }
                 }
+                6 => LockCommand::WithdrawStart { session, name: name.into() },
                 _ => acquire(session, name).into_newest(),
             }
         })

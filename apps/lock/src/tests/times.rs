@@ -38,6 +38,44 @@ impl Scenario {
 }
 
 #[test]
+fn only_the_holder_withdraws_a_start_and_only_its_own() {
+    let mut scenario = Scenario::new();
+    let withdraw = |scenario: &mut Scenario, session| {
+        let command = LockCommand::WithdrawStart { session, name: "job".to_owned() };
+        let command = Bytes::from(postcard::to_stdvec(&command).unwrap());
+        scenario.sequences[0] += 1;
+        let sequence = scenario.sequences[0];
+        let outcome =
+            scenario.operate(0, Operation::Run { session: SessionId(1), sequence, command });
+        assert!(matches!(outcome, Outcome::Replied(_)), "{outcome:?}");
+    };
+    let (holder, other) = (scenario.open(), scenario.open());
+    let period = Period { length: PERIOD, repeats_killed: false };
+    let start = Command::Acquire {
+        session: holder,
+        name: "job".to_owned(),
+        mode: LockMode::Exclusive,
+        if_held: IfHeld::Return,
+        start: Some(StartRequest { at_ms: 0, period }),
+    };
+    let has_start = |scenario: &Scenario| {
+        let shown = scenario.query_after(0, Query::Show { name: "job".to_owned() });
+        matches!(shown, Answer::Lock(lock) if lock.last_start.is_some())
+    };
+    scenario.run(&start).unwrap();
+    withdraw(&mut scenario, other);
+    assert!(has_start(&scenario));
+    withdraw(&mut scenario, holder);
+    assert!(!has_start(&scenario));
+    scenario.run(&Command::Close { session: holder }).unwrap();
+    assert!(scenario.starts_at(Duration::ZERO));
+
+    scenario.acquire(other, "job").unwrap();
+    withdraw(&mut scenario, other);
+    assert!(has_start(&scenario), "a later holder has withdrawn the start of an earlier one");
+}
+
+#[test]
 fn answers_show_the_current_time_and_end_no_session() {
     let mut scenario = Scenario::new();
     for session in [scenario.open(), scenario.open()] {

@@ -2,7 +2,7 @@
 //! replies and events of the nodes. A lock has one holder at a time, unless all holders share it. A
 //! grant ends when the holder releases the lock or its session expires. Tokens rise. Waiting
 //! sessions get the lock in order. Only an admin ends the sessions of other clients. A command with
-//! a period starts once in it, unless it replaces a killed one.
+//! a period starts once in it, unless it replaces a killed or a withdrawn one.
 
 mod lifetime;
 
@@ -479,6 +479,14 @@ impl Locks {
                 self.close_sessions(&[session]).map(|()| LockReply::Closed)
             }
             LockRequest::Release { lock, token, .. } => self.released(session, lock, token),
+            LockRequest::WithdrawStart { lock, .. } => {
+                if let Some(state) = self.locks.get_mut(&lock)
+                    && state.holders.contains(&session)
+                {
+                    state.start.take_if(|start| start.token == state.last);
+                }
+                Ok(LockReply::Renewed)
+            }
             _ => {
                 let holds = |state: &Lock| state.holders.contains(&session);
                 self.counts.renewed += u64::from(self.locks.values().any(holds));

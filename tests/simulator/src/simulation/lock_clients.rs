@@ -85,7 +85,7 @@ impl LockClient {
         let request = if !finishing && random.below(UNUSUAL_ONE_IN) == 0 {
             unusual_request(random, session, version)
         } else {
-            self.usual_request(random, session, finishing, is_last)
+            self.usual_request(random, session, finishing, is_last, version)
         };
         // The client stops using a lock before it sends the request to release it.
         match request {
@@ -106,6 +106,7 @@ impl LockClient {
         session: u64,
         finishing: bool,
         is_last: bool,
+        version: u32,
     ) -> LockRequest {
         let chance = random.below(12);
         let lock = random.below(LOCKS);
@@ -125,6 +126,9 @@ impl LockClient {
             }
             (Some((lock, (mode, _))), _) => acquire(*lock, *mode, true),
             (None, Some(_)) if chance < 7 => acquire(lock, mode, chance == 4),
+            (None, Some(_)) if chance > 8 && version >= 4 => {
+                LockRequest::WithdrawStart { session, lock }
+            }
             (None, Some(_)) => LockRequest::Renew { session },
         }
     }

@@ -77,6 +77,13 @@ pub enum LockRequest {
         /// The number of the [`times`] with that time to live.
         times: u64,
     },
+    /// Renew a session, and take back the start of its command.
+    WithdrawStart {
+        /// The session.
+        session: u64,
+        /// The lock.
+        lock: u64,
+    },
     /// Close a session.
     Close {
         /// The session.
@@ -157,6 +164,7 @@ impl LockRequest {
             | LockRequest::Renew { session }
             | LockRequest::Release { session, .. }
             | LockRequest::Amend { session, .. }
+            | LockRequest::WithdrawStart { session, .. }
             | LockRequest::Close { session } => Some(session),
         }
     }
@@ -179,6 +187,7 @@ impl LockRequest {
             LockRequest::Close { session } => (4, 0, session, 0),
             LockRequest::Revoke { lock } => (5, lock, 0, 0),
             LockRequest::Amend { session, times } => (6, 0, session, times),
+            LockRequest::WithdrawStart { session, lock } => (7, lock, session, 0),
         };
         LOCK_REQUESTS
             | kind << 56
@@ -208,6 +217,7 @@ impl LockRequest {
             4 => LockRequest::Close { session },
             5 => LockRequest::Revoke { lock },
             6 => LockRequest::Amend { session, times: argument },
+            7 => LockRequest::WithdrawStart { session, lock },
             _ => return None,
         })
     }
@@ -234,6 +244,9 @@ impl LockRequest {
             LockRequest::Amend { times: number, .. } => {
                 let command = Some(number.to_string());
                 LockCommand::Amend { session, ttl: Some(times(number).ttl), command }
+            }
+            LockRequest::WithdrawStart { lock, .. } => {
+                LockCommand::WithdrawStart { session, name: lock_name(lock) }
             }
             LockRequest::Close { .. } => LockCommand::Close { session },
         }
@@ -327,6 +340,7 @@ mod tests {
             LockRequest::Acquire { session, lock, mode, if_held, start: Some(false) },
             LockRequest::Revoke { lock },
             LockRequest::Amend { session, times: 3 },
+            LockRequest::WithdrawStart { session, lock },
             LockRequest::Renew { session },
             LockRequest::Release { session, lock, token },
             LockRequest::Close { session },

@@ -72,7 +72,7 @@ pub(crate) enum Deviation {
 
 impl StateMachine for Services {
     const NAME: &'static str = "services";
-    const VERSION: u32 = ChatService::VERSION;
+    const VERSION: u32 = LockServiceV2::VERSION;
     type Command = u64;
     type Reply = u64;
     type Query = ();

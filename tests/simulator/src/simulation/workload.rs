@@ -60,7 +60,7 @@ impl Plan {
             return self;
         }
         let mut random = Random::new(!self.adaptation.seed);
-        let versions = if self.upgrades { [1, 1, 2, 2] } else { [1, 2, 3, 3] };
+        let versions = if self.upgrades { [1, 1, 2, 2] } else { [1, 2, 3, 4] };
         self.membership.service_version = versions[random.below(4) as usize];
         if service != Service::Chat {
             return self;

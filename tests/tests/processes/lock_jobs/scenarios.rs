@@ -182,6 +182,10 @@ fn a_missing_interpreter_does_not_use_up_the_period(site: &Site) {
         write_program(site, "nightly", line);
         once("./nightly").assert_error(127, &["./nightly", interpreter]);
     }
+    // Only the attempt shows that this interpreter cannot start.
+    write_program(site, "interpreter", "#!/not/installed\n");
+    write_program(site, "nightly", "#!./interpreter\n");
+    once("./nightly").assert_error(127, &["./nightly"]);
     // Without that line, `sh` runs the file.
     write_program(site, "nightly", "echo ran\n");
     assert_eq!(once("./nightly").assert_ok(), "ran");
