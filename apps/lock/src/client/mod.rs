@@ -196,9 +196,13 @@ impl LockClient {
     /// [`AcquireError`].
     pub async fn open(&self, times: SessionTimes) -> Result<OpenSession, AcquireError> {
         match self.execute(&LockCommand::Open { times, client: self.info.clone() }).await? {
-            Done::Opened(session) => {
-                Ok(OpenSession { client: self.clone(), session, times, is_detached: false })
-            }
+            Done::Opened(session) => Ok(OpenSession {
+                client: self.clone(),
+                session,
+                times,
+                is_detached: false,
+                unused_start: None,
+            }),
             _ => Err(unexpected_answer().into()),
         }
     }
@@ -441,6 +445,8 @@ pub struct OpenSession {
     times: SessionTimes,
     /// Whether dropping this value leaves the session as it is.
     is_detached: bool,
+    /// The lock for which a wait may have recorded a start, although no caller has got the grant.
+    unused_start: Option<String>,
 }
 
 impl OpenSession {
@@ -459,7 +465,7 @@ impl OpenSession {
     /// # Errors
     /// [`AcquireError`].
     pub async fn close(mut self) -> Result<(), AcquireError> {
-        let closed = self.client.close(self.session).await;
+        let closed = close_session(&self.client, self.session, self.unused_start.clone()).await;
         self.is_detached = true;
         closed
     }
@@ -478,9 +484,22 @@ impl Drop for OpenSession {
         {
             let client = self.client.clone();
             let session = self.session;
-            runtime.spawn(async move { client.close(session).await.ok() });
+            let unused_start = self.unused_start.take();
+            runtime.spawn(async move { close_session(&client, session, unused_start).await.ok() });
         }
     }
+}
+
+async fn close_session(
+    client: &LockClient,
+    session: LockSession,
+    unused_start: Option<String>,
+) -> Result<(), AcquireError> {
+    if let Some(name) = unused_start {
+        // A service before version 4 refuses this, and the session must end anyway.
+        client.execute(&LockCommand::WithdrawStart { session, name }).await.ok();
+    }
+    client.close(session).await
 }
 
 fn unexpected_answer() -> ClientError {

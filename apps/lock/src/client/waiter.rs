@@ -88,7 +88,7 @@ impl LockWaiter {
 
     /// Waits in one session.
     async fn attempt(&mut self) -> Result<Grant, AcquireError> {
-        let open = match &self.open {
+        let open = match &mut self.open {
             Some(open) => open,
             None => {
                 let times = self.options.times;
@@ -99,7 +99,16 @@ impl LockWaiter {
                 self.open.insert(open)
             }
         };
+        // The service records a start with the grant. If this wait ends without that answer, the
+        // command has not run. With `repeats_killed`, the next caller starts it anyway.
+        if self.options.period.is_some_and(|period| !period.repeats_killed) {
+            open.unused_start = Some(self.name.clone());
+        }
         let granted = self.client.acquire_until(open, &self.name, self.options, self.end).await;
+        if let Ok(_) | Err(AcquireError::Refused(LockServiceError::AlreadyStarted { .. })) = granted
+        {
+            open.unused_start = None;
+        }
         if granted.as_ref().is_err_and(AcquireError::is_expiry)
             && let Some(open) = self.open.take()
         {

@@ -5,6 +5,7 @@ use std::process::ExitCode;
 use clap::Args;
 use paxos_app::options::Common;
 use paxos_app::output::Output;
+use paxos_app::signals::Signals;
 use serde::Serialize;
 
 use lock::client::Grant;
@@ -52,6 +53,9 @@ impl AcquireLock {
         let options = self.lock.options()?;
         with_locks(&self.common, async |locks| {
             check_wait_ends(locks, name, options).await?;
+            // A script starts `lock acquire &` with SIGINT ignored. This handler undoes that, or the
+            // waiter would outlive its script and block the lock.
+            drop(Signals::catch()?);
             let mut signals = catch_signals()?;
             let Grant { open, token, .. } =
                 match wait_for_lock(locks, name, options, &mut signals, output).await {

@@ -103,7 +103,8 @@ impl GuardProcess {
                 return Ok(());
             }
             tokio::select! {
-                _ = children.recv() => {}
+                // The portable code runs `ps`, whose exit would wake this loop at once.
+                _ = children.recv(), if has_children => {}
                 () = sleep(CLOCK_CHECK_INTERVAL), if !has_children => {}
                 line = ttl_ends.next_line() => match line {
                     Ok(Some(line)) => ttl_end = line.parse().map_or(ttl_end, Time),

@@ -166,7 +166,7 @@ impl RunOptions {
         }
         let command: Vec<_> = command.iter().map(|word| word.display().to_string()).collect();
         let locks = LockClient::new(self.common.client()?).with_command(&command.join(" "));
-        let exit = self.run_with(&locks, options, period, control_group, signals, output).await;
+        let exit = self.run_with(&locks, options, control_group, signals, output).await;
         // A node would count the connection until its idle timeout.
         locks.client().close().await;
         exit
@@ -176,7 +176,6 @@ impl RunOptions {
         &self,
         locks: &LockClient,
         options: AcquireOptions,
-        period: Option<&PeriodOptions>,
         control_group: Option<ControlGroup>,
         mut signals: Receiver<Signal>,
         output: &Output,

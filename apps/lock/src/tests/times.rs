@@ -1,6 +1,7 @@
 //! The times in answers, and periods while replicated time differs from the stamps of batches.
 
 use super::*;
+use crate::LockCommand;
 use crate::starts::{Period, StartRequest};
 
 const PERIOD: Duration = Duration::from_secs(20);

@@ -24,11 +24,12 @@ echo > begun; wait";
 #[test]
 fn each_process_of_a_job_gets_its_signals() {
     let cluster = Cluster::started_app(LOCK);
-    let scenarios: [(_, fn(&Site)); 10] = [
+    let scenarios: [(_, fn(&Site)); 11] = [
         ("term", sigterm_reaches_a_step_in_another_session),
         ("end", a_remaining_process_gets_its_grace_period),
         ("cut", after_a_loss_the_grace_period_outlasts_the_shell),
         ("death", after_the_death_of_lock_run_the_job_gets_the_rest_of_the_ttl),
+        ("late-death", the_guard_knows_of_each_renewal),
         ("at-once", on_lost_kill_does_not_wait_for_the_ttl),
         ("server", the_signals_of_a_server_reach_only_the_command),
         ("standby", the_signals_of_a_server_do_not_end_a_wait),
@@ -101,6 +102,13 @@ fn after_a_loss_the_grace_period_outlasts_the_shell(site: &Site) {
 fn after_the_death_of_lock_run_the_job_gets_the_rest_of_the_ttl(site: &Site) {
     start_step(site, site.run(&PATIENT, &script_with_step(site))).kill();
     site.await_text("saved");
+}
+
+/// The job is older than its first ttl when `lock run` dies.
+fn the_guard_knows_of_each_renewal(site: &Site) {
+    let script = format!("sleep 21; {}", script_with_step(site));
+    start_step(site, site.run(&["--ttl", "20s", "--grace", "1s"], &script)).kill();
+    site.await_text("told");
 }
 
 fn on_lost_kill_does_not_wait_for_the_ttl(site: &Site) {
@@ -186,6 +194,9 @@ fn a_missing_interpreter_does_not_use_up_the_period(site: &Site) {
     write_program(site, "interpreter", "#!/not/installed\n");
     write_program(site, "nightly", "#!./interpreter\n");
     once("./nightly").assert_error(127, &["./nightly"]);
+    // No grant arrives within the 1 µs that these times leave.
+    let late = ["--every", "22h", "--ttl", "1h", "--grace", "3599999999us", "true"];
+    run_command(site.lock("once", &late)).assert_error(75, &["is not acquired"]);
     // Without that line, `sh` runs the file.
     write_program(site, "nightly", "echo ran\n");
     assert_eq!(once("./nightly").assert_ok(), "ran");

@@ -6,7 +6,8 @@ use std::path::{Path, PathBuf};
 
 use nix::libc::{SIGRTMAX, SIGRTMIN};
 use rustix::process::{
-    Pid, Signal, WaitOptions, getpid, set_child_subreaper, set_parent_process_death_signal, waitpid,
+    Pid, Signal, WaitOptions, getpgid, getpid, set_child_subreaper,
+    set_parent_process_death_signal, waitpid,
 };
 
 use crate::commands::process_info::ProcessInfo;
@@ -34,9 +35,17 @@ pub fn children(parent: i32) -> Option<Vec<ProcessInfo>> {
     let mut children = Vec::new();
     for thread in fs::read_dir(format!("/proc/{parent}/task")).into_iter().flatten().flatten() {
         let ids = fs::read_to_string(thread.path().join("children")).unwrap_or_default();
-        children.extend(ids.split_whitespace().filter_map(|id| process(id.parse().ok()?)));
+        let ids = ids.split_whitespace().filter_map(|id| id.parse().ok());
+        children.extend(ids.filter_map(|id| process(id).or_else(|| hidden_process(id, parent))));
     }
     Some(children)
+}
+
+/// With the mount option `hidepid`, `/proc` hides the processes of other users, and those that
+/// forbid a debugger, such as `ssh-agent`. They still belong to the job.
+fn hidden_process(id: i32, parent: i32) -> Option<ProcessInfo> {
+    let group = getpgid(Some(Pid::from_raw(id)?)).ok()?.as_raw_nonzero().get();
+    Some(ProcessInfo { id, name: "?".to_owned(), state: '?', parent, group, session: 0 })
 }
 
 /// Makes orphaned processes remain descendants of this process.
@@ -48,10 +57,9 @@ pub fn adopt_orphans() {
 pub fn reap_orphans(own: Pid) {
     let this = getpid().as_raw_nonzero().get();
     let own = own.as_raw_nonzero().get();
-    let is_orphan =
-        |process: &ProcessInfo| process.parent == this && process.id != own && process.is_zombie();
+    let is_orphan = |process: &ProcessInfo| process.parent == this && process.id != own;
     for orphan in children(this).unwrap_or_else(processes).into_iter().filter(is_orphan) {
-        // Fails only if the process was reaped already.
+        // This has no effect on a process that still runs, or that was reaped already.
         waitpid(Pid::from_raw(orphan.id), WaitOptions::NOHANG).ok();
     }
 }
@@ -99,6 +107,15 @@ mod tests {
         assert_eq!((process.id, process.parent, process.group, process.session), (7, 1, 5, 4));
         assert_eq!(process.to_string(), "a) b (c (process 7)");
         assert!(!process.is_zombie());
+    }
+
+    #[test]
+    fn a_hidden_process_has_its_group_until_it_is_gone() {
+        let mut child = std::process::Command::new("true").spawn().unwrap();
+        let id = Pid::from_child(&child).as_raw_nonzero().get();
+        assert_eq!(hidden_process(id, 1).unwrap().group, process(id).unwrap().group);
+        child.wait().unwrap();
+        assert_eq!(hidden_process(id, 1), None);
     }
 
     #[test]
