@@ -100,7 +100,8 @@ pub(crate) fn can_be_lost(address: SocketAddr) -> bool {
 pub(crate) fn successor(name: &str, present: SocketAddr) -> Option<SocketAddr> {
     let mut own = resolve(name).ok()?;
     own.retain(|address| is_routable(address.ip()) && !is_provisional(address.ip()));
-    own.retain(|address| try_bind(*address).is_ok());
+    // A socket dials only addresses of its own family, so the node would lose its peers.
+    own.retain(|address| address.is_ipv4() == present.is_ipv4() && try_bind(*address).is_ok());
     if own.iter().any(|address| address.ip() == present.ip()) {
         return None;
     }

@@ -22,7 +22,7 @@ use tokio::time::{Instant, sleep};
 
 use super::config::NodeConfig;
 use super::external_detector::ExternalDetector;
-use super::thread_reserve::ThreadReserve;
+use super::thread_reserve::{HTTP_THREADS, TASK_THREADS, ThreadReserve};
 use super::{address_watch, disk_watch, renewal};
 use crate::actors::state::database::folder::DatabaseFolder;
 use crate::config::folders::DATA;
@@ -258,13 +258,18 @@ impl RunningNode {
             let settings = launch.load_settings()?;
             let policy = config.cluster.election.policy;
             settings.check_detector(policy, launch.detector.is_some(), &config.folder)?;
+            let http_threads = if config.http.is_some() { HTTP_THREADS } else { 0 };
+            let reserve = ThreadReserve::start(TASK_THREADS)?;
             let mut node = {
-                let _reserve = ThreadReserve::start(config.http.is_some())?;
                 #[cfg(feature = "http")]
                 let _progress = launch.serve_long_start(&settings);
                 Self::start_on(service, opener, environment, config, settings.clone())?
             };
-            match node.serve_http(&launch, &settings, &credentials) {
+            let has_room = ThreadReserve::start(http_threads).map(drop);
+            drop(reserve);
+            // This starts tokio's thread for blocking tasks, before a query can take its place.
+            drop(tokio::task::spawn_blocking(|| ()));
+            match has_room.and_then(|()| node.serve_http(&launch, &settings, &credentials)) {
                 Ok(https) => {
                     let endpoint = &node.graph.listener.endpoint;
                     renewal::start(credentials, endpoint.certificate(), https);

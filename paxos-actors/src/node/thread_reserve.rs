@@ -7,17 +7,17 @@ use std::thread::{self, JoinHandle};
 use crate::config::start_error::StartError;
 
 /// One thread for blocking tasks, and three for short tasks that could take its place.
-const THREADS: usize = 4;
+pub(super) const TASK_THREADS: usize = 4;
 
-/// The workers of the HTTP server, and the thread that accepts its connections.
-const HTTP_THREADS: usize = 3;
+/// The workers of the HTTP server, the thread that accepts its connections, and one more for the
+/// server that answers during a long start. So a limit that suits a short start suits a long one.
+pub(super) const HTTP_THREADS: usize = 4;
 
 /// Idle threads, which end when this value is dropped.
 pub(super) struct ThreadReserve(Vec<(Sender<()>, JoinHandle<()>)>);
 
 impl ThreadReserve {
-    pub(super) fn start(has_http: bool) -> Result<Self, StartError> {
-        let count = if has_http { THREADS + HTTP_THREADS } else { THREADS };
+    pub(super) fn start(count: usize) -> Result<Self, StartError> {
         let mut reserve = ThreadReserve(Vec::new());
         for _ in 0..count {
             let (keep, dropped) = channel();

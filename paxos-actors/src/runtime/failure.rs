@@ -9,6 +9,7 @@ use thiserror::Error;
 use crate::config::start_error::StartError;
 use crate::database::DatabaseError;
 use crate::log::{LogError, SnapshotError};
+use crate::shortage;
 
 /// Why a running node stopped itself. It never continues with some of its actors missing.
 #[derive(Debug, Error)]
@@ -112,6 +113,11 @@ impl Failure {
     /// The exit code for this failure, as defined in sysexits.h.
     pub fn exit_code(&self) -> u8 {
         match self {
+            Failure::Database(DatabaseError::Io { source, .. })
+                if shortage::is_cause_of(source) =>
+            {
+                70
+            }
             Failure::Log(_)
             | Failure::Snapshot(_)
             | Failure::Restore(_)
