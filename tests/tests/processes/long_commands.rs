@@ -1,7 +1,7 @@
 //! Commands that run for a long time follow the membership, whatever their cluster file says.
 
 use std::fs;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use paxos_net::client::{Client, ClusterObserver};
 use paxos_tests::processes::binary::program;
@@ -71,7 +71,10 @@ fn readers_and_writers_continue_after_all_nodes_were_replaced_or_moved() {
     silent_writer.write("its first line\n");
     silent_writer.wait_for_line("#5");
     // The second column is the node that has reported the heartbeat.
-    while record.next_line().unwrap().split(',').nth(1) != Some("6") {}
+    let start = Instant::now();
+    while record.next_line().unwrap().split(',').nth(1) != Some("6") {
+        assert!(start.elapsed() < TIMEOUT, "node 6 is not recorded");
+    }
     await_observed([4, 5, 6]);
     drop((silent_writer, record, runtime));
 

@@ -4,8 +4,10 @@ use std::cell::Cell;
 use std::convert::Infallible;
 use std::future::pending;
 use std::io;
+use std::ops::RangeInclusive;
 use std::pin::pin;
 use std::process::ExitCode;
+use std::thread;
 use std::time::Duration;
 
 use chat::MessageIds;
@@ -22,6 +24,7 @@ use paxos_net::client::{Client, ClientError};
 use serde::Serialize;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::mpsc::Receiver;
+use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 use utoipa::ToSchema;
 
@@ -199,11 +202,7 @@ impl SayInRoom {
         match said {
             Ok(Ok(MessageIds { first, last })) => {
                 batch.lines.clear();
-                for seq in first..=last {
-                    let numbered = Numbered { room: &self.room, seq };
-                    output.result(format_args!("#{seq}"), &numbered)?;
-                }
-                Ok(())
+                Ok(self.print_numbers(output, first..=last).await?)
             }
             Ok(Err(error)) => Err(Fault::new(Exit::CheckFailed, error.to_string()).into()),
             Err(error) if error.certainly_not_applied() => Err(error.into()),
@@ -216,6 +215,24 @@ impl SayInRoom {
                 Err(error.into())
             }
         }
+    }
+
+    /// For lines from stdin, another thread prints. A full pipe would otherwise block this thread,
+    /// which also handles the signals.
+    async fn print_numbers(&self, output: &Output, mut ids: RangeInclusive<u64>) -> io::Result<()> {
+        let output = output.clone();
+        let room = self.room.clone();
+        let mut print = move || {
+            ids.try_for_each(|seq| {
+                output.result(format_args!("#{seq}"), &Numbered { room: &room, seq })
+            })
+        };
+        if self.text != STDIN {
+            return print();
+        }
+        let (finish, printed) = oneshot::channel();
+        thread::Builder::new().spawn(move || finish.send(print()).ok())?;
+        printed.await.map_err(io::Error::other)?
     }
 }
 

@@ -68,6 +68,14 @@ pub fn write(text: impl Into<Vec<u8>>) {
     enqueue(formatted(level, text));
 }
 
+/// Writes a warning that must not get lost, and waits for as long as stderr blocks.
+pub fn warn_and_wait(text: &str) {
+    flush();
+    let text = formatted(Level::WARN, format!("warning: {text}\n").into());
+    // If stderr is closed, there is no other place to report that.
+    io::stderr().write_all(&text).ok();
+}
+
 /// Writes the reason for which the process ends, and waits for that.
 pub(crate) fn write_error(text: &str) {
     enqueue(formatted(Level::ERROR, format!("{}\n", text.trim_end()).into()));
