@@ -6,13 +6,15 @@ use std::fs;
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::thread;
 use std::time::SystemTime;
 
 use paxos_app::ports::free_addresses;
 use paxos_sqlite::rusqlite::Connection;
-use paxos_tests::processes::CommandOutput;
 use paxos_tests::processes::binary::app;
 use paxos_tests::processes::output::run_command;
+use paxos_tests::processes::{CommandOutput, until};
+use rustix::fs::{Mode, OFlags, open};
 use serde_json::Value;
 use tempfile::{TempDir, tempdir};
 
@@ -119,6 +121,31 @@ fn a_running_program_keeps_its_open_transaction() {
         shop.connection.execute_batch("COMMIT").unwrap();
         assert_eq!(contents(shop.close().path()).1.len(), 1);
     }
+}
+
+/// `restore` copies the journal after the database. A named pipe in its place pauses the copy.
+#[test]
+fn a_write_during_the_copy_is_noticed() {
+    let shop = Shop::open("WAL");
+    shop.connection.execute_batch("DELETE FROM orders WHERE item = 3").unwrap();
+    let folder = shop.close();
+    let database = folder.path().join(NAME);
+    let journal = folder.path().join(format!("{NAME}-journal"));
+    let mut mkfifo = Command::new("mkfifo");
+    mkfifo.arg(&journal);
+    run_command(mkfifo).assert_ok();
+    thread::scope(|scope| {
+        let restored = scope.spawn(|| restore(r#""$1""#, &database));
+        // Without a reader, this fails at once.
+        let flags = OFlags::WRONLY | OFlags::NONBLOCK | OFlags::CLOEXEC;
+        let pause =
+            until("restore reads the journal", || open(&journal, flags, Mode::empty()).ok());
+        fs::remove_file(&journal).unwrap();
+        let write = "INSERT INTO orders VALUES (3); PRAGMA wal_checkpoint(TRUNCATE)";
+        Connection::open(&database).unwrap().execute_batch(write).unwrap();
+        drop(pause);
+        assert_has_orders(&restored.join().unwrap());
+    });
 }
 
 #[test]
