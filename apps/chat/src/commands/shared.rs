@@ -87,7 +87,7 @@ pub fn print_caught_up(output: &Output, room: &str, newest: Read<u64>) -> std::i
 
 /// Reports a loss of input on stderr, also with `--quiet`.
 pub fn warn(text: String) {
-    stderr::warn_and_wait(&escaped(&text).to_string());
+    stderr::warn_and_wait(&escaped(&text));
 }
 
 /// The error for a room without messages.
