@@ -59,7 +59,7 @@ impl AcquireLock {
             let mut signals = catch_signals()?;
             let Grant { open, token, .. } =
                 match wait_for_lock(locks, name, options, &mut signals, output).await {
-                    WaitEnd::Granted(grant) => grant,
+                    WaitEnd::Granted(grant) => *grant,
                     WaitEnd::Signalled(signal) => return Ok(ExitCode::from(exit_code(signal))),
                     WaitEnd::Failed(error) => return Err(not_acquired(locks, name, error).await),
                 };

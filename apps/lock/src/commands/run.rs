@@ -214,7 +214,8 @@ impl RunOptions {
     ) -> anyhow::Result<Result<Guard, ExitCode>> {
         let name = self.lock.name.as_str();
         Ok(match wait_for_lock(locks, name, options, signals, output).await {
-            WaitEnd::Granted(Grant { open, token, sent, .. }) => {
+            WaitEnd::Granted(grant) => {
+                let Grant { open, token, sent, .. } = *grant;
                 Ok(Guard::keep(open, name, token, sent))
             }
             WaitEnd::Signalled(signal) => Err(ExitCode::from(exit_code(signal))),

@@ -24,7 +24,7 @@ const SILENT_CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
 /// How a wait has ended.
 pub enum WaitEnd {
     /// A session holds the lock.
-    Granted(Grant),
+    Granted(Box<Grant>),
     /// The lock was not acquired.
     Failed(AcquireError),
     /// This signal has ended the wait.
@@ -41,7 +41,10 @@ pub async fn wait_for_lock(
 ) -> WaitEnd {
     let mut waiter = LockWaiter::new(locks, name, options);
     let end = tokio::select! {
-        granted = waiter.granted() => granted.map_or_else(WaitEnd::Failed, WaitEnd::Granted),
+        granted = waiter.granted() => match granted {
+            Ok(grant) => WaitEnd::Granted(Box::new(grant)),
+            Err(error) => WaitEnd::Failed(error),
+        },
         signal = ending_signal(signals) => WaitEnd::Signalled(signal),
         never = show_holder_later(locks, name, output) => match never {},
     };
