@@ -53,8 +53,8 @@ impl AcquireLock {
         let options = self.lock.options()?;
         with_locks(&self.common, async |locks| {
             check_wait_ends(locks, name, options).await?;
-            // A script starts `lock acquire &` with SIGINT ignored. This handler undoes that, or the
-            // waiter would outlive its script and block the lock.
+            // A script starts `lock acquire &` with SIGINT ignored. This handler undoes that, or
+            // the waiter would outlive its script and block the lock.
             drop(Signals::catch()?);
             let mut signals = catch_signals()?;
             let Grant { open, token, .. } =

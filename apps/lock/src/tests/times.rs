@@ -50,7 +50,8 @@ fn only_the_holder_withdraws_a_start_and_only_its_own() {
             scenario.operate(0, Operation::Run { session: SessionId(1), sequence, command });
         assert!(matches!(outcome, Outcome::Replied(_)), "{outcome:?}");
     };
-    let (holder, other) = (scenario.open(), scenario.open());
+    let holder = scenario.open();
+    let other = scenario.open();
     let period = Period { length: PERIOD, repeats_killed: false };
     let start = Command::Acquire {
         session: holder,
