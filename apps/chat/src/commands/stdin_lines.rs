@@ -115,7 +115,7 @@ fn read(
             }
             Err(error) => return Err(Fault::new(Exit::Disk, format!("reading {place}: {error}"))),
         };
-        let incomplete = if has_ended { 0 } else { incomplete_character(&bytes) };
+        let incomplete = if bytes.len() == TEXT_MAX { incomplete_character(&bytes) } else { 0 };
         let rest = bytes.split_off(bytes.len() - incomplete);
         // UTF-16 without a byte order mark is valid UTF-8, with NUL in every other byte.
         match std::str::from_utf8(&bytes).ok().filter(|part| !part.contains('\0')) {
@@ -228,6 +228,7 @@ mod tests {
             let (messages, reports, is_text) = read_all(utf16);
             assert!(messages.is_empty() && !is_text && reports[0].starts_with("line 1 of stdin"));
         }
+        assert_eq!(read_all(&b"one\ncaf\xe9"[..]).0, ["one"]);
         let (messages, reports, is_text) = read_all(&b"one\n\ncaf\xe9\nfour\n"[..]);
         assert_eq!(messages, ["one", "four"]);
         assert_eq!(reports, [r#"line 3 of stdin is no text in UTF-8, and is skipped: "caf\xe9""#]);
