@@ -4,16 +4,20 @@
 //! and then its command line. That line is no argument of the guard, so `pkill -f` with the name of
 //! the job leaves the guard alive. If `exec` fails, the number of the error goes back.
 
-use std::ffi::OsString;
+use std::convert::Infallible;
+use std::ffi::{CString, OsString};
 use std::io::{self, IoSlice, IoSliceMut, Read, Write};
 use std::mem::MaybeUninit;
 use std::os::fd::{AsFd, OwnedFd};
+use std::os::unix::ffi::OsStrExt;
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::Command;
+use std::sync::Arc;
 
 use clap::Args;
+use nix::unistd::execv;
 use rustix::cmsg_space;
 use rustix::io::{Errno, FdFlags, fcntl_setfd};
 use rustix::net::{
@@ -21,10 +25,12 @@ use rustix::net::{
     SendAncillaryMessage, SendFlags, recvmsg, sendmsg,
 };
 use rustix::process::{Pid, getppid};
+use rustix::stdio::{dup2_stdin, dup2_stdout};
+use signal_hook::consts::SIGPIPE;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::commands::control_group::join;
-use crate::commands::program::NOT_EXECUTABLE;
+use crate::commands::program::{self, NOT_EXECUTABLE};
 use crate::commands::system::die_with_parent;
 
 /// Replace this process with the command, and have the system kill it when its guard dies
@@ -47,22 +53,19 @@ impl Child {
     pub fn run(&self) -> anyhow::Result<u8> {
         // Unlike stdin, this copy is closed by a successful `exec`, and open after a failed one.
         let mut socket = UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
-        let error = match self.prepare(&mut socket) {
-            Ok(mut command) => command.exec(),
-            Err(error) => error,
-        };
+        let Err(error) = self.prepare(&mut socket).and_then(|line| exec(&line));
         let number = error.raw_os_error().unwrap_or(Errno::INVAL.raw_os_error());
         // Fails if `lock run` has died.
         socket.write_all(&number.to_be_bytes()).ok();
         Ok(NOT_EXECUTABLE)
     }
 
-    fn prepare(&self, socket: &mut UnixStream) -> io::Result<Command> {
+    /// Returns the command line.
+    fn prepare(&self, socket: &mut UnixStream) -> io::Result<Vec<OsString>> {
         let [stdin, stdout] = receive_streams(socket)?;
         let mut bytes = Vec::new();
         socket.read_to_end(&mut bytes)?;
         let line: Vec<OsString> = postcard::from_bytes(&bytes).map_err(io::Error::other)?;
-        let (name, arguments) = line.split_first().ok_or(Errno::INVAL)?;
         die_with_parent()?;
         // If the parent died before the death signal was set, this process has a new parent.
         if getppid() != Pid::from_raw(self.parent) {
@@ -71,10 +74,26 @@ impl Child {
         if let Some(folder) = &self.control_group {
             join(folder)?;
         }
-        let mut command = Command::new(name);
-        command.args(arguments).stdin(stdin).stdout(stdout);
-        Ok(command)
+        dup2_stdin(stdin)?;
+        dup2_stdout(stdout)?;
+        // Rust programs ignore SIGPIPE. The command would inherit that, but not a handler.
+        signal_hook::flag::register(SIGPIPE, Arc::default())?;
+        Ok(line)
     }
+}
+
+/// Replaces this process. `execvp` would pass each file that the kernel refuses to a shell, also a
+/// program for another processor. That would count as a start.
+fn exec(line: &[OsString]) -> io::Result<Infallible> {
+    let (name, arguments) = line.split_first().ok_or(Errno::INVAL)?;
+    let path = program::find(name)?;
+    let words = line.iter().map(|word| CString::new(word.as_bytes()));
+    let words = words.collect::<Result<Vec<_>, _>>()?;
+    let Err(error) = execv(&CString::new(path.as_os_str().as_bytes())?, &words);
+    if error == nix::Error::ENOEXEC && program::is_plain_script(&path) {
+        return Err(Command::new("/bin/sh").arg(path).args(arguments).exec());
+    }
+    Err(error.into())
 }
 
 /// The end of the socket that `lock run` holds.

@@ -31,9 +31,19 @@ pub fn find(name: &OsStr) -> io::Result<PathBuf> {
     search(name, |path| check_file(path).and_then(|()| check_interpreter(path)))
 }
 
+/// Whether a file is a text that names no interpreter. Shells run such a file themselves.
+pub fn is_plain_script(path: &Path) -> bool {
+    let head = head_of(path);
+    let line = head.split(|byte| *byte == b'\n').next().unwrap_or_default();
+    let is_binary = line.starts_with(b"\x7fELF") || line.contains(&0);
+    !is_binary && line.strip_prefix(b"#!").is_none_or(|rest| rest.trim_ascii().is_empty())
+}
+
 /// Prints why a program was not started. Returns the exit code that a shell has then.
 pub fn report(name: &OsStr, error: &io::Error) -> u8 {
-    let text = format!("lock: {} cannot be started: {error}\n", name.display());
+    let lacks_loader = error.kind() == io::ErrorKind::NotFound && find(name).is_ok();
+    let cause = if lacks_loader { "a loader or an interpreter is missing: " } else { "" };
+    let text = format!("lock: {} cannot be started: {cause}{error}\n", name.display());
     stderr::write(escape_text(&text).into_owned());
     if error.kind() == io::ErrorKind::NotFound { NOT_FOUND } else { NOT_EXECUTABLE }
 }
@@ -63,11 +73,16 @@ fn check_file(path: &Path) -> io::Result<()> {
     Ok(access(path, Access::EXEC_OK)?)
 }
 
+/// The first bytes of a file, or none: a program need not be readable.
+fn head_of(path: &Path) -> Vec<u8> {
+    let mut head = Vec::new();
+    File::open(path).and_then(|file| file.take(FIRST_LINE_MAX).read_to_end(&mut head)).ok();
+    head
+}
+
 /// Checks the program after `#!`, and NAME in `#!/usr/bin/env NAME`. In doubt, the check passes.
 fn check_interpreter(script: &Path) -> io::Result<()> {
-    let mut head = Vec::new();
-    // A program need not be readable.
-    File::open(script).and_then(|file| file.take(FIRST_LINE_MAX).read_to_end(&mut head)).ok();
+    let head = head_of(script);
     let end = head.iter().position(|byte| matches!(byte, b'\n' | 0));
     let Some(line) = end.and_then(|end| head[..end].strip_prefix(b"#!")) else { return Ok(()) };
     let words = line.split(|byte| matches!(byte, b' ' | b'\t')).filter(|word| !word.is_empty());

@@ -24,7 +24,7 @@ echo > begun; wait";
 #[test]
 fn each_process_of_a_job_gets_its_signals() {
     let cluster = Cluster::started_app(LOCK);
-    let scenarios: [(_, fn(&Site)); 11] = [
+    let scenarios: [(_, fn(&Site)); 12] = [
         ("term", sigterm_reaches_a_step_in_another_session),
         ("end", a_remaining_process_gets_its_grace_period),
         ("cut", after_a_loss_the_grace_period_outlasts_the_shell),
@@ -32,6 +32,7 @@ fn each_process_of_a_job_gets_its_signals() {
         ("late-death", the_guard_knows_of_each_renewal),
         ("at-once", on_lost_kill_does_not_wait_for_the_ttl),
         ("server", the_signals_of_a_server_reach_only_the_command),
+        ("pipe", a_closed_pipe_ends_a_command),
         ("standby", the_signals_of_a_server_do_not_end_a_wait),
         ("others", processes_outside_the_job_continue),
         ("interpreter", a_missing_interpreter_does_not_use_up_the_period),
@@ -142,6 +143,11 @@ fn the_signals_of_a_server_reach_only_the_command(site: &Site) {
     assert_eq!(holder.wait().code, Some(143));
 }
 
+fn a_closed_pipe_ends_a_command(site: &Site) {
+    let output = run_command(site.run(&PATIENT, "kill -PIPE $$"));
+    assert_eq!(output.code, Some(141), "{output:?}");
+}
+
 fn the_signals_of_a_server_do_not_end_a_wait(site: &Site) {
     run_command(site.lock("acquire", &PATIENT)).assert_ok();
     let standby = Process::start(site.run(&PATIENT, "echo ran"));
@@ -193,7 +199,12 @@ fn a_missing_interpreter_does_not_use_up_the_period(site: &Site) {
     // Only the attempt shows that this interpreter cannot start.
     write_program(site, "interpreter", "#!/not/installed\n");
     write_program(site, "nightly", "#!./interpreter\n");
-    once("./nightly").assert_error(127, &["./nightly"]);
+    once("./nightly").assert_error(127, &["./nightly", "an interpreter is missing"]);
+    // No shell gets a damaged program, or a script that needs one.
+    write_program(site, "interpreter", "\x7fELF damaged\n");
+    for program in ["./interpreter", "./nightly"] {
+        once(program).assert_error(126, &[program, "Exec format error"]);
+    }
     // No grant arrives within the 1 µs that these times leave.
     let late = ["--every", "22h", "--ttl", "1h", "--grace", "3599999999us", "true"];
     run_command(site.lock("once", &late)).assert_error(75, &["is not acquired"]);
