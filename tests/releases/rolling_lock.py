@@ -1,6 +1,7 @@
 """Upgrades a lock cluster node by node, and back, while the leader keeps changing."""
 
 import itertools
+import os
 from pathlib import Path
 
 from deployment import ADMIN, PATIENT, Deployment, require, until
@@ -56,6 +57,16 @@ def snapshots_agree(cluster: Deployment, new: Path) -> bool:
         bodies = [path.read_bytes()[SNAPSHOT_HEADER:] for path in newest if path]
     except FileNotFoundError:
         return False
-    # For an older version of its service, a program ends with a zero in place of the state's types.
-    state = min(bodies, key=len, default=b"").removesuffix(b"\0")
-    return len(bodies) == len(NODES) and all(body.startswith(state) for body in bodies)
+    shortest = min(bodies, key=len, default=b"")
+    return len(bodies) == len(NODES) and all(has_same_state(shortest, body) for body in bodies)
+
+
+def has_same_state(shortest: bytes, body: bytes) -> bool:
+    """For an older version of its service, a program writes a zero in place of the state's types.
+
+    In snapshots since release 0.3.0, further parts follow that place.
+    """
+    if body.startswith(shortest.removesuffix(b"\0")):
+        return True
+    place = len(os.path.commonprefix([shortest, body]))
+    return shortest[place] == 0 and body.endswith(shortest[place + 1 :])
