@@ -23,7 +23,7 @@ const NAME: &str = "shop?a=%20#.db";
 
 const ORDERS: &str = "CREATE TABLE orders (item); INSERT INTO orders VALUES (1), (2), (3);";
 
-/// A database with three rows, whose program still runs.
+/// A database with three rows and an open connection.
 struct Shop {
     connection: Connection,
     folder: TempDir,

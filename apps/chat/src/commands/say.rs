@@ -89,7 +89,7 @@ pub struct Numbered<'a> {
     pub seq: u64,
 }
 
-/// The lines that were taken from the queue, and whose fate the user does not know yet.
+/// The lines that were taken from the queue, and are neither confirmed nor reported yet.
 #[derive(Default)]
 struct Batch {
     lines: Vec<Line>,

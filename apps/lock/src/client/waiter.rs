@@ -149,7 +149,7 @@ impl LockWaiter {
     fn reported(&self, error: AcquireError) -> AcquireError {
         match error {
             error if error.is_expiry() => AcquireError::Late(self.name.clone()),
-            // This start may be that of an expired session of this wait, whose answer was lost.
+            // An expired session of this wait may have recorded this start and lost the answer.
             // The caller must not conclude that the command has run.
             AcquireError::Refused(LockServiceError::AlreadyStarted {
                 name,

@@ -103,7 +103,7 @@ impl GuardProcess {
                 return Ok(());
             }
             tokio::select! {
-                // The portable code runs `ps`, whose exit would wake this loop at once.
+                // The portable code runs `ps`, and its exit would wake this loop at once.
                 _ = children.recv(), if has_children => {}
                 () = sleep(CLOCK_CHECK_INTERVAL), if !has_children => {}
                 line = ttl_ends.next_line() => match line {

@@ -38,7 +38,7 @@ pub fn catch_signals() -> io::Result<Receiver<Signal>> {
     Ok(signals)
 }
 
-/// Receives the numbers of the signals whose meaning a server defines.
+/// Receives the numbers of the signals that each server defines for itself.
 pub fn catch_server_signals() -> Receiver<i32> {
     let (sender, signals) = channel(1);
     for number in SERVER_SIGNALS.map(Signal::as_raw).into_iter().chain(system::further_signals()) {

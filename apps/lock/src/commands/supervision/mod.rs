@@ -190,7 +190,7 @@ impl<'a> Supervision<'a> {
         self.job.tree()
     }
 
-    /// Does what is due.
+    /// Passes the end of the ttl to the guard, and ends a stage if its time is over.
     fn check_clock(&mut self) {
         let now = Instant::now();
         self.job.extend_until(ttl_end(self.guard));
