@@ -16,7 +16,7 @@ pub(crate) fn is_quoted_in(message: &str) -> bool {
 }
 
 /// The cause and its remedy. The system has one error for a thread that exceeds a limit on threads,
-/// and for one whose stack exceeds a limit on memory.
+/// and for a stack that exceeds a limit on memory.
 pub(crate) fn advice() -> String {
     let limits =
         [(Resource::As, "ulimit -v", "LimitAS"), (Resource::Data, "ulimit -d", "LimitDATA")];

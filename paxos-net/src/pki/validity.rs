@@ -53,8 +53,8 @@ impl Validity {
         self.expires_s - WARNING_MAX_S.min(lifetime_s / LIFETIMES_PER_WARNING)
     }
 
-    /// The position and the warning of the first certificate to expire, among those whose warnings
-    /// have begun. An authority can need a warning long before a short certificate below it does.
+    /// The position and the warning of the first certificate to expire, among those that need a
+    /// warning. An authority can need a warning long before a short certificate below it does.
     pub(crate) fn most_urgent(chain: &[Validity], now: SystemTime) -> Option<(usize, String)> {
         let now_s = now.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
         let due = chain.iter().enumerate().filter(|(_, validity)| validity.warns_from_s() <= now_s);
