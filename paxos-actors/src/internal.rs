@@ -1,6 +1,10 @@
 //! Items that only the crates of this workspace need. They can change in any release.
 
-pub use crate::actors::apply::held::HeldEffects;
+pub use crate::applier::held::HeldEffects;
+pub use crate::applier::host::{ApplyHost, ApplyOutput, ApplyTimer};
+pub use crate::applier::start::OpenedGate;
+pub use crate::applier::store::StateStore;
+pub use crate::applier::{Applier, ApplierParts, ApplyStep};
 pub use crate::database::error::{StoreDiskError, is_of_disk};
 pub use crate::database::handle::take_failed_hook;
 pub use crate::database::hook_failures::FailedHook;
@@ -21,6 +25,7 @@ pub use crate::node::transfer::{
     write_plain_file,
 };
 pub use crate::runtime::service::panics::set_abort_writer;
+pub use crate::runtime::service::{AnyReplica, ApplyError, BoxedReplica, SlotWatch};
 
 /// Computations take no virtual time. A node that starts with this clock needs this long to encode
 /// a large live state.

@@ -77,6 +77,7 @@
 #![cfg_attr(not(feature = "http"), allow(dead_code, reason = "only metrics read some figures"))]
 
 mod actors;
+mod applier;
 mod compat;
 pub mod config;
 pub mod database;

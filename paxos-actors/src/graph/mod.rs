@@ -5,9 +5,9 @@ mod diagram;
 mod listener;
 mod parts;
 mod recovery;
+mod replay;
 mod state_thread;
 mod stores;
-mod unapplied;
 mod wiring;
 
 use std::net::SocketAddr;

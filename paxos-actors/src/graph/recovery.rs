@@ -5,26 +5,21 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use paxos_core::internal::{GateOptions, is_evicted};
 use paxos_core::{
-    Applied, Configurations, DivergenceCheck, Effect, EventBufferOptions, ForkCheck,
-    FrameworkVersion, HostedRoles, Learner, LearnerOptions, LocalMessage, Membership,
-    MembershipStatus, NodeId, Recovered, Slot, SnapshotSchedule, SnapshotSync, SnapshotSyncOptions,
+    Configurations, DivergenceCheck, EventBufferOptions, ForkCheck, FrameworkVersion, HostedRoles,
+    Learner, LearnerOptions, LocalMessage, Membership, MembershipStatus, NodeId, Recovered, Slot,
+    SnapshotSchedule, SnapshotSync, SnapshotSyncOptions,
 };
 
 use super::GraphConfig;
-use super::unapplied::UnappliedValues;
-use crate::actors::apply::held::HeldEffects;
-use crate::actors::apply::watches::{WatchOptions, Watches};
+use super::replay::{LOG_TARGET, replay};
 use crate::actors::state::database::commits::Committer;
 use crate::actors::state::database::retention::Retention;
+use crate::applier::Applier;
+use crate::applier::start::OpenedGate;
 use crate::config::start_error::StartError;
-use crate::database::progress::report_progress;
 use crate::log::writer::{evicted_log, open_log};
-use crate::log::{Disk, DiskSpace, Log, OpenError, Snapshots, StateFile};
+use crate::log::{Disk, Log, OpenError, Snapshots, StateFile};
 use crate::runtime::service::BoxedReplica;
-use crate::runtime::slot_runner::SlotRunner;
-
-/// The name of this module in the log and in `RUST_LOG`.
-const LOG_TARGET: &str = "paxos_actors::start";
 
 /// A larger snapshot would delay the start. Its state is compared at the next snapshot.
 const HASHED_AT_START_MAX: u64 = 16 << 20;
@@ -89,7 +84,7 @@ pub(super) fn recover(
         options.consents = !settings.never_drop;
         State::recover(
             config,
-            StateFiles { snapshots, runner: SlotRunner::open(for_replica, options)? },
+            StateFiles { snapshots, gate: OpenedGate::open(for_replica, options)? },
             &recovered,
             configurations.clone(),
             &forks,
@@ -104,7 +99,7 @@ pub(super) fn recover(
     };
     let mut hosted = HostedRoles::of(*me, identity.role, &membership.configurations);
     hosted.leads = hosted.learns && settings.leads.unwrap_or(hosted.leads);
-    let next = state.as_ref().map_or(Slot::FIRST, |state| state.replica.next());
+    let next = state.as_ref().map_or(Slot::FIRST, |state| state.applier.replica().next());
     let run = Run {
         incarnation: log.incarnation(),
         hosted,
@@ -123,28 +118,21 @@ pub(super) fn recover(
 /// The files of a replica, besides the log and a database.
 struct StateFiles {
     snapshots: Box<dyn Disk + Send>,
-    runner: SlotRunner,
+    gate: OpenedGate,
 }
 
 /// The recovered state, with which the learner, the state machine and the snapshot store start.
 pub(super) struct State {
     /// The learner, which knows the log.
     pub(super) learner: Learner,
-    /// The state machine, which has applied all chosen values.
-    pub(super) replica: BoxedReplica,
-    /// The applied values that no snapshot contains yet.
-    pub(super) snapshot_schedule: SnapshotSchedule,
-    /// The newest events, for watchers.
-    pub(super) watches: Watches,
+    /// It has applied the chosen values, unless they wait for a verdict or for disk space.
+    pub(super) applier: Applier,
     /// The snapshot sync role, which does not know the snapshots yet.
     pub(super) snapshot_sync: SnapshotSync,
     /// The stored snapshots.
     pub(super) snapshots: Snapshots,
     /// `None` if the state is in memory.
     pub(super) database: Option<(Committer, Retention)>,
-    pub(super) runner: SlotRunner,
-    /// The chosen values that wait for a verdict, or for space for the database.
-    pub(super) held: HeldEffects,
     /// What the roles must learn first: how far the log is chosen, and which states are durable.
     pub(super) first_messages: Vec<LocalMessage>,
 }
@@ -154,7 +142,7 @@ impl State {
     /// the log that follow it.
     fn recover(
         config: &GraphConfig,
-        StateFiles { snapshots, mut runner }: StateFiles,
+        StateFiles { snapshots, gate }: StateFiles,
         recovered: &Recovered,
         genesis: Configurations,
         forks: &ForkCheck,
@@ -168,7 +156,7 @@ impl State {
         // With a database, `keep` counts commits. An export is only needed once.
         let keep = if folder.is_some() { 1 } else { options.keep };
         let mut snapshots = Mutex::new(Snapshots::open(snapshots, cluster.cluster, keep)?);
-        let mut replica = match folder {
+        let replica = match folder {
             Some(folder) => {
                 let snapshots = snapshots.get_mut();
                 folder.recover(service, snapshots, genesis, recovered.trimmed, has_switched)?
@@ -180,81 +168,29 @@ impl State {
         let restored = replica.restored();
         let next = restored.next;
         let mut learner = Learner::recover(me, LearnerOptions::default(), restored, recovered);
-        let on_disk = if is_evicted(recovered) { evicted_log(log) } else { None };
-        let mut unapplied = UnappliedValues { first: next, on_disk };
-        runner.on_state(&*replica)?;
-        let mut held = HeldEffects::new(evicted_log(log));
-        unapplied
-            .learn(&mut learner, forks, runner.stored(), &mut held)
-            .map_err(OpenError::from)?;
-        service.check_runs(service.name, learner.configurations().newest().1.service_version)?;
         let log_bytes = replica.log_bytes().unwrap_or(0);
+        let newest_bytes = if folder.is_some() { 0 } else { snapshots.bytes() };
+        let schedule = SnapshotSchedule::new(options.every_bytes, newest_bytes);
+        let mut applier =
+            Applier::new(replica, gate, schedule, EventBufferOptions::default(), log)?;
+        applier.learn(&mut learner, recovered, forks).map_err(OpenError::from)?;
+        service.check_runs(service.name, learner.configurations().newest().1.service_version)?;
         let database = folder.clone().map(|folder| {
             let commit_bytes = config.settings.commit_bytes.unwrap_or(COMMIT_BYTES);
             let committer = Committer::new(folder, commit_bytes, options.every_bytes, log_bytes);
-            (committer, retention(config, &snapshots, unapplied.start_of_log(&learner), next))
+            let first = start_of_log(log, recovered, &learner, next);
+            (committer, retention(config, &snapshots, first, next))
         });
         let (mut committer, retention) = database.unzip();
-        let newest_bytes = if folder.is_some() { 0 } else { snapshots.bytes() };
-        let mut snapshot_schedule = SnapshotSchedule::new(options.every_bytes, newest_bytes);
-        let begun = Instant::now();
-        let mut commands = 0;
-        let mut watches =
-            Watches::new(WatchOptions::default(), EventBufferOptions::default(), replica.next());
-        let mut is_full = committer
-            .as_ref()
-            .is_some_and(|committer| committer.folder.space(0) == DiskSpace::Full);
-        let evicted = evicted_log(log);
-        loop {
-            held.read_page().map_err(OpenError::from)?;
-            let Some(&Effect::Apply { slot, ref value }) = held.first() else { break };
-            let lacks_room = is_full
-                && committer.as_ref().is_some_and(|committer| committer.is_at_limit(&*replica));
-            if lacks_room || !runner.admit(&mut *replica, value)? {
-                break;
-            }
-            let Applied { outcomes, events, .. } =
-                runner.run(&mut *replica, slot, value, || false)?;
-            if let Some(folder) = folder {
-                folder.check(&mut *replica)?;
-                report_progress();
-            }
-            runner.complete(slot)?;
-            commands += outcomes.len();
-            watches.add(slot, &events);
-            snapshot_schedule.add(slot, value, replica.configurations());
-            snapshot_schedule.align(replica.log_bytes());
-            if let Some(evicted) = &evicted {
-                evicted.evict_from(&mut snapshot_schedule);
-            }
-            divergence.on_applied(replica.log_digest());
-            if let Some(committer) = committer.as_mut()
-                && !is_full
-            {
-                is_full = !committer.commit_if_wanted(&mut *replica)?;
-            }
-            held.pop();
-        }
-        if let Some(conflict) = replica.type_conflict() {
-            return Err(StartError::Types(conflict));
-        }
-        let seconds = begun.elapsed().as_secs_f64();
-        tracing::info!(
-            target: LOG_TARGET,
-            commands, "commands after the snapshot applied in {seconds:.3} s"
-        );
+        replay(&mut applier, committer.as_mut(), divergence)?;
         let snapshot_sync = snapshot_sync(me, options.fetch_bytes_per_second, folder.is_some());
         let first_messages = first_messages(&learner, &snapshots, retention.as_ref());
         Ok(State {
             learner,
-            replica,
-            snapshot_schedule,
-            watches,
+            applier,
             snapshot_sync,
             snapshots,
             database: committer.zip(retention),
-            runner,
-            held,
             first_messages,
         })
     }
@@ -311,6 +247,15 @@ fn restore_newest(
         divergence.on_snapshot(replica.state_digest());
     }
     Ok(replica)
+}
+
+/// The first slot from which the log leads to slot `next` without a gap.
+fn start_of_log(log: &Log, recovered: &Recovered, learner: &Learner, next: Slot) -> Slot {
+    let start = match evicted_log(log).filter(|_| is_evicted(recovered)) {
+        Some(log) => log.logged().around(Slot(next.0 - 1)).map(|slots| slots.start),
+        None => learner.chosen(Slot::FIRST).next().map(|(slot, _)| slot),
+    };
+    start.map_or(next, |start| start.min(next))
 }
 
 /// Keeps the log from slot `first` on, below the commit before slot `next`.

@@ -12,14 +12,14 @@ use crate::actors::state::database::exports::ExportActor;
 use crate::actors::state::database::transfer::DatabaseTransfer;
 use crate::actors::state::database::views::ViewLender;
 use crate::actors::state::memory::MemoryStore;
-use crate::actors::state::{StateStore, StoreRules};
+use crate::actors::state::{NodeStore, StoreRules};
 use crate::runtime::messages::PooledAnswers;
 use crate::runtime::router::SharedRouter;
 use crate::runtime::snapshot_status::ExportStatus;
 
 /// The same store for the three actors that depend on it.
 pub(super) struct ChosenStore {
-    pub(super) for_apply: Box<dyn StateStore>,
+    pub(super) for_apply: Box<dyn NodeStore>,
     pub(super) for_snapshots: Arc<dyn SnapshotKind>,
     pub(super) for_gateway: StoreRules,
 }
@@ -54,7 +54,7 @@ pub(super) fn choose(
         router: router.clone(),
     };
     let views = ViewLender::new(transfer.clone(), wiring.snapshot_store);
-    let replica = &mut *state.replica;
+    let replica = state.applier.parts().replica;
     let store = DatabaseStore::new(replica, committer, views, wiring.gateway, router.clone());
     ChosenStore {
         for_gateway: store.rules(replica),

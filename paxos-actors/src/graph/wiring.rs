@@ -88,7 +88,7 @@ impl Graph {
         };
         let (run, mut log, state) = recovered?;
         let mailboxes = Mailboxes::new(run.hosted);
-        let replica = state.as_ref().map(|state| state.replica.summary());
+        let replica = state.as_ref().map(|state| state.applier.replica().summary());
         let upkeep = parts::upkeep(config, &run, log.version(), replica);
         let acceptor = run.hosted.accepts.then(|| parts::acceptor(config, &run, clock.now()));
         let (export_status, exports) = ExportStatus::channel();
@@ -133,7 +133,6 @@ impl Graph {
 
         // Log
         let log_for_snapshots = evicted_log(&log);
-        let log_for_apply = evicted_log(&log);
         let log =
             LogActor::new(log, lock, writes, router.clone()).map_err(StartError::no_thread)?;
 
@@ -167,16 +166,7 @@ impl Graph {
             .with_log(log_for_snapshots);
             let store =
                 SnapshotStoreActor::new(store, has_threads).map_err(StartError::no_thread)?;
-            let apply = ApplyActor::new(
-                state.replica,
-                state.snapshot_schedule,
-                chosen.for_apply,
-                state.watches,
-                state.runner,
-                state.held,
-                router.clone(),
-            )
-            .with_log(log_for_apply);
+            let apply = ApplyActor::new(state.applier, chosen.for_apply, router.clone());
             thread = has_threads
                 .then(|| state_thread.take())
                 .transpose()

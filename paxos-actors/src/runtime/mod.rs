@@ -19,7 +19,6 @@ pub(crate) mod peers;
 pub(crate) mod rejoins;
 pub(crate) mod router;
 pub(crate) mod service;
-pub(crate) mod slot_runner;
 pub(crate) mod snapshot_status;
 pub(crate) mod system;
 pub(crate) mod throughput;

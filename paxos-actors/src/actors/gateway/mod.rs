@@ -43,8 +43,8 @@ pub use request_table::RequestTable;
 use request_table::{CommandCheck, GatewayAction};
 use schedule::Schedule;
 
-use crate::actors::apply::watches::{refuse, send_replies};
 use crate::actors::state::StoreRules;
+use crate::applier::watches::{refuse, send_replies};
 use crate::log::DiskSpace;
 use crate::runtime::backpressure::LogCapacity;
 use crate::runtime::failure::Failure;

@@ -4,15 +4,16 @@ use std::sync::mpsc::sync_channel;
 use std::thread;
 
 use actix::Recipient;
-use paxos_core::{LocalMessage, Manifest, Restored, Slot, SnapshotSchedule, Time, Value};
+use paxos_core::{LocalMessage, Manifest, Restored, Slot, SnapshotSchedule, Value};
 
-use super::{OfferedQueries, StateStore};
+use super::NodeStore;
 use crate::actors::snapshot_store::creation::LiveState;
 use crate::actors::snapshot_store::{SnapshotKind, SnapshotStore, StoreJob};
+use crate::applier::store::StateStore;
 use crate::database::progress::ProgressScope;
 use crate::log::Snapshots;
 use crate::runtime::failure::Failure;
-use crate::runtime::messages::{ApplyInput, QueryGroup, SnapshotInput, SnapshotRequest};
+use crate::runtime::messages::{ApplyInput, SnapshotInput, SnapshotRequest};
 use crate::runtime::router::{STACK_BYTES, SharedRouter};
 use crate::runtime::service::pipe::pipe;
 use crate::runtime::service::{AnyReplica, ApplyError, BoxedReplica};
@@ -36,7 +37,7 @@ impl MemoryStore {
         store
     }
 
-    /// The same store for a node with threads.
+    /// With the mailbox of a snapshot store on its own thread, large states are streamed to it.
     pub(crate) fn with_threads(self, jobs: Option<Recipient<StoreJob>>) -> Self {
         MemoryStore { jobs, ..self }
     }
@@ -97,19 +98,13 @@ impl MemoryStore {
     }
 }
 
-impl StateStore for MemoryStore {
+impl NodeStore for MemoryStore {
     fn watch_progress(&self) -> Option<ProgressScope> {
         None
     }
+}
 
-    fn has_room(&self, _: &dyn AnyReplica) -> bool {
-        true
-    }
-
-    fn check(&self, _: &mut dyn AnyReplica) -> Result<(), ApplyError> {
-        Ok(())
-    }
-
+impl StateStore for MemoryStore {
     fn save_if_due(
         &mut self,
         replica: &mut dyn AnyReplica,
@@ -131,19 +126,6 @@ impl StateStore for MemoryStore {
             self.pause_for(|| self.save_live(replica, values, replaces_file));
         }
         Ok(())
-    }
-
-    fn maintain(&mut self, _: &mut dyn AnyReplica) -> Result<(), ApplyError> {
-        Ok(())
-    }
-
-    fn offer_queries(
-        &mut self,
-        _: &mut dyn AnyReplica,
-        _: Time,
-        groups: Vec<QueryGroup>,
-    ) -> Result<OfferedQueries, ApplyError> {
-        Ok(OfferedQueries::Returned(groups))
     }
 
     fn replace(

@@ -6,6 +6,7 @@ pub(crate) mod pipe;
 mod timed;
 mod watch;
 
+use std::any::Any;
 use std::thread;
 use std::time::Duration;
 
@@ -25,14 +26,14 @@ use paxos_core::{
 
 pub use self::logged_command::LoggedCommand;
 use self::timed::Timed;
-pub(crate) use self::watch::SlotWatch;
+pub use self::watch::SlotWatch;
 use crate::config::start_error::StartError;
 use crate::database::{Database, DatabaseError, Opener};
 use crate::log::{DiskError, OpenError};
 use crate::runtime::failure::Failure;
 
 /// The replica of any service.
-pub(crate) type BoxedReplica = Box<dyn AnyReplica>;
+pub type BoxedReplica = Box<dyn AnyReplica>;
 
 type Restoration = Result<BoxedReplica, RestoreError>;
 
@@ -117,10 +118,15 @@ impl AnyService {
 }
 
 /// Why a replica has stopped before the end of a slot. It must not be used again.
-pub(crate) enum ApplyError {
+#[derive(Debug)]
+pub enum ApplyError {
+    /// The program cannot read a command.
     Undecodable(Undecodable),
+    /// The types of the program differ from those of the cluster, in this way.
     Types(String),
+    /// The service has panicked.
     Panicked(panics::SlotPanic),
+    /// The database has failed.
     Database(DatabaseError),
     /// The note or the ledger cannot be written, or evicted values cannot be read.
     Disk(DiskError),
@@ -167,7 +173,8 @@ impl From<ApplyError> for Failure {
 }
 
 /// The methods of [`Replica`] that a node calls. Those that run a request also catch panics.
-pub(crate) trait AnyReplica: Send {
+#[allow(missing_docs, reason = "`Replica` documents these methods")]
+pub trait AnyReplica: Any + Send {
     fn next(&self) -> Slot;
     fn sessions(&self) -> usize;
     fn configurations(&self) -> &Configurations;

@@ -31,7 +31,7 @@ pub(super) enum ServiceCall {
 /// A panic of the service in a slot, with advice for the operator.
 #[derive(Debug, Error)]
 #[error("{description}. {advice}")]
-pub(crate) struct SlotPanic {
+pub struct SlotPanic {
     /// The message, the slot and the call.
     description: String,
     advice: String,

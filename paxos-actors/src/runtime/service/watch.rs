@@ -11,11 +11,11 @@ use super::panics;
 use crate::database::{Database, is_of_disk};
 
 /// Follows the commands of one slot.
-pub(crate) struct SlotWatch<'a> {
+pub struct SlotWatch<'a> {
     /// Gets the index of each command before it runs, and `None` after it, unless it has failed.
-    pub(crate) on_command: &'a mut dyn FnMut(Option<u32>),
+    pub on_command: &'a mut dyn FnMut(Option<u32>),
     /// Gets a command with the message of its panic, or with the error of its database.
-    pub(crate) on_failure: Rc<FailureSink>,
+    pub on_failure: Rc<FailureSink>,
 }
 
 type FailureSink = dyn Fn(LoggedCommand, &str);

@@ -26,7 +26,8 @@ use self::exports::ExportInput;
 use self::folder::database_of;
 use self::query_pool::{QueryPool, ReadState};
 use self::views::ViewLender;
-use super::{OfferedQueries, StateStore, StoreRules};
+use super::{NodeStore, StoreRules};
+use crate::applier::store::{OfferedQueries, StateStore};
 use crate::database::progress::ProgressScope;
 use crate::runtime::messages::{PooledAnswers, QueryGroup};
 use crate::runtime::router::SharedRouter;
@@ -63,13 +64,15 @@ impl DatabaseStore {
     }
 }
 
-impl StateStore for DatabaseStore {
+impl NodeStore for DatabaseStore {
     fn watch_progress(&self) -> Option<ProgressScope> {
         let router = self.router.clone();
         let advance = move || router.upkeep.advance_step(|| router.clock.now());
         Some(ProgressScope::enter(Rc::new(advance)))
     }
+}
 
+impl StateStore for DatabaseStore {
     fn has_room(&self, replica: &dyn AnyReplica) -> bool {
         !self.committer.lacks_room(&self.router) || !self.committer.is_at_limit(replica)
     }

@@ -9,7 +9,7 @@ use paxos_core::{Event, EventBuffer, EventBufferOptions, Page, Position, Slot, T
 use paxos_net::Caller;
 use paxos_net::protocol::{ClientResponse, Refused, Response, Unavailable};
 
-use crate::actors::apply::topic_index::TopicIndex;
+use super::topic_index::TopicIndex;
 use crate::runtime::messages::WatchRequest;
 
 /// Limits for the watchers of a node, in addition to those of [`EventBufferOptions`].
@@ -82,6 +82,11 @@ impl Watches {
             bytes: 0,
             bytes_by_identity: BTreeMap::new(),
         }
+    }
+
+    /// The newest events.
+    pub fn recent(&self) -> &EventBuffer {
+        &self.recent
     }
 
     /// Adds the events of the next applied slot.

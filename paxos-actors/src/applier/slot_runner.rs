@@ -1,4 +1,4 @@
-//! Runs slots as the [`DropGate`] allows: during the recovery of a node, and in its apply actor.
+//! Runs slots as the [`DropGate`] allows, and logs holds and drops.
 
 use std::rc::Rc;
 
@@ -6,14 +6,15 @@ use paxos_core::internal::{CommandPlace, DropGate, GateDecision, GateOptions, Sl
 use paxos_core::{Applied, Slot, Value};
 use paxos_net::FailedCommand;
 
-use super::failure_reports::{FailureReports, LOG_TARGET};
-use super::service::{AnyReplica, ApplyError, SlotWatch};
+use super::host::ApplyHost;
 use crate::log::stored_gate::StoredGate;
 use crate::log::{Disk, OpenError};
+use crate::runtime::failure_reports::{FailureReports, LOG_TARGET};
+use crate::runtime::service::{AnyReplica, ApplyError, SlotWatch};
 
 /// For each slot: [`admit`](Self::admit), [`run`](Self::run), the check of the store, and
 /// [`complete`](Self::complete).
-pub(crate) struct SlotRunner {
+pub(super) struct SlotRunner {
     stored: StoredGate,
     reports: FailureReports,
     /// Whether the slot that was admitted last is watched.
@@ -25,7 +26,7 @@ pub(crate) struct SlotRunner {
 }
 
 impl SlotRunner {
-    pub(crate) fn open(
+    pub(super) fn open(
         disk: Option<Box<dyn Disk + Send>>,
         options: GateOptions,
     ) -> Result<Self, OpenError> {
@@ -35,20 +36,20 @@ impl SlotRunner {
         Ok(SlotRunner { stored, reports, is_watched: false, has_logged_hold: false, replays_below })
     }
 
-    pub(crate) fn gate(&self) -> &DropGate {
+    pub(super) fn gate(&self) -> &DropGate {
         self.stored.gate()
     }
 
-    pub(crate) fn stored(&mut self) -> &mut StoredGate {
+    pub(super) fn stored(&mut self) -> &mut StoredGate {
         &mut self.stored
     }
 
-    pub(crate) fn failed_command(&mut self, place: CommandPlace) -> Option<FailedCommand> {
+    pub(super) fn failed_command(&mut self, place: CommandPlace) -> Option<FailedCommand> {
         self.reports.read(place)
     }
 
     /// The replica continues with this stored or fetched state.
-    pub(crate) fn on_state(&mut self, replica: &dyn AnyReplica) -> Result<(), ApplyError> {
+    pub(super) fn on_state(&mut self, replica: &dyn AnyReplica) -> Result<(), ApplyError> {
         let drops = replica.drop_history().places().iter().copied();
         self.stored.update(|gate| gate.on_state(replica.next(), drops))?;
         self.report_end_of_hold();
@@ -56,7 +57,7 @@ impl SlotRunner {
     }
 
     /// Whether the replica may run its next slot, which has this value.
-    pub(crate) fn admit(
+    pub(super) fn admit(
         &mut self,
         replica: &mut dyn AnyReplica,
         value: &Value,
@@ -78,17 +79,17 @@ impl SlotRunner {
         Ok(true)
     }
 
-    /// Applies the admitted slot. Once `is_aborted`, another run may own the files.
-    pub(crate) fn run(
+    /// Applies the admitted slot.
+    pub(super) fn run(
         &mut self,
         replica: &mut dyn AnyReplica,
         slot: Slot,
         value: &Value,
-        is_aborted: impl Fn() -> bool,
+        host: &mut dyn ApplyHost,
     ) -> Result<Applied, ApplyError> {
         let mut noted = Ok(());
         let mut on_command = |index| {
-            if noted.is_ok() && !is_aborted() {
+            if noted.is_ok() {
                 noted = self.stored.update(|gate| gate.on_command(index));
             }
         };
@@ -103,13 +104,13 @@ impl SlotRunner {
         } else {
             None
         };
-        let applied = replica.apply(slot, value, watch)?;
+        let applied = host.run(replica, slot, value, watch)?;
         noted?;
-        if is_aborted() { Err(ApplyError::Aborted) } else { Ok(applied) }
+        Ok(applied)
     }
 
     /// Invariant: this precedes every reply, answer, event, commit and snapshot with the slot.
-    pub(crate) fn complete(&mut self, slot: Slot) -> Result<(), ApplyError> {
+    pub(super) fn complete(&mut self, slot: Slot) -> Result<(), ApplyError> {
         self.stored.update(|gate| gate.on_completed(slot))?;
         if slot >= self.replays_below {
             self.report_drops(slot);

@@ -1,0 +1,121 @@
+//! Creates the [`Applier`] of a starting node, and replays the log that follows its state.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use paxos_core::internal::{GateOptions, is_evicted};
+use paxos_core::upkeep::{AppliedSlots, UpkeepInput};
+use paxos_core::{
+    Effect, EventBufferOptions, ForkCheck, Learner, Recovered, SnapshotSchedule, Time,
+};
+
+use super::held::HeldEffects;
+use super::host::{ApplyHost, ApplyOutput};
+use super::slot_runner::SlotRunner;
+use super::watches::{WatchOptions, Watches};
+use super::{Applier, ApplyStep};
+use crate::log::writer::evicted_log;
+use crate::log::{Disk, DiskError, Log, OpenError};
+use crate::runtime::service::{ApplyError, BoxedReplica};
+
+/// The gate of a starting node, before its replica exists.
+pub struct OpenedGate(SlotRunner);
+
+impl OpenedGate {
+    /// Reads the note and the ledger. Without a disk, the gate agrees to no drop.
+    ///
+    /// # Errors
+    /// If the disk fails, or if the ledger is lost.
+    pub fn open(
+        disk: Option<Box<dyn Disk + Send>>,
+        options: GateOptions,
+    ) -> Result<Self, OpenError> {
+        SlotRunner::open(disk, options).map(OpenedGate)
+    }
+}
+
+impl Applier {
+    /// Takes the replica that a node has restored from its newest snapshot or commit.
+    ///
+    /// # Errors
+    /// If the gate cannot store the drops of that state.
+    pub fn new(
+        replica: BoxedReplica,
+        OpenedGate(mut runner): OpenedGate,
+        snapshot_schedule: SnapshotSchedule,
+        events: EventBufferOptions,
+        log: &Log,
+    ) -> Result<Self, ApplyError> {
+        runner.on_state(&*replica)?;
+        Ok(Applier {
+            runner,
+            held: HeldEffects::new(evicted_log(log)),
+            queued_bytes: 0,
+            fetched: BTreeMap::new(),
+            snapshot_schedule,
+            log: evicted_log(log),
+            watches: Watches::new(WatchOptions::default(), events, replica.next()),
+            waiting: BTreeMap::new(),
+            advanced: (replica.time(), Time(0)),
+            unreported: AppliedSlots::default(),
+            drops: Arc::default(),
+            key_limits: replica.key_limits(),
+            key_warning_at: Time(0),
+            timers: Vec::new(),
+            replica,
+        })
+    }
+
+    /// The first pass over the chosen values of the log: the gate must know all verdicts before
+    /// the first slot runs. Afterwards the learner knows all these slots, and those that precede a
+    /// fork wait for [`replay`](Self::replay).
+    ///
+    /// # Errors
+    /// Disk errors, and damage.
+    pub fn learn(
+        &mut self,
+        learner: &mut Learner,
+        recovered: &Recovered,
+        forks: &ForkCheck,
+    ) -> Result<(), DiskError> {
+        let stored = self.runner.stored();
+        let Some(log) = self.log.as_mut().filter(|_| is_evicted(recovered)) else {
+            let chosen = learner.chosen(self.replica.next());
+            for (slot, value) in chosen.filter(|(slot, _)| forks.replays(*slot)) {
+                stored.update(|gate| gate.on_chosen(slot, value))?;
+                self.held.push(Effect::Apply { slot, value: value.clone() });
+            }
+            return Ok(());
+        };
+        while let page = log.advance(learner)?
+            && !page.is_empty()
+        {
+            for (slot, value) in page.into_iter().filter(|(slot, _)| forks.replays(*slot)) {
+                stored.update(|gate| gate.on_chosen(slot, &value))?;
+                self.held.push_logged(slot, value);
+            }
+        }
+        Ok(())
+    }
+
+    /// A [`step`](Self::step) of the second pass. No timer runs yet, so it reads its own pages.
+    ///
+    /// # Errors
+    /// If the service, its store or the disk fails.
+    pub fn replay(&mut self, host: &mut dyn ApplyHost) -> Result<ApplyStep, ApplyError> {
+        self.held.read_page()?;
+        self.step(host)
+    }
+
+    /// Ends the start. The other parts of the node run now. They have started from the replayed
+    /// state, and have received no output of the replay.
+    pub fn connect(&mut self, host: &mut dyn ApplyHost) {
+        self.unreported = AppliedSlots::default();
+        self.drops = Arc::default();
+        self.key_limits = self.replica.key_limits();
+        self.advanced = (self.replica.time(), host.now());
+        host.send(ApplyOutput::Upkeep(UpkeepInput::Keys(Box::new(self.replica.key_usage()))));
+        host.on_restored(&*self.replica);
+        self.limit_held(host);
+    }
+}

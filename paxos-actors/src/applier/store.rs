@@ -1,0 +1,67 @@
+//! What an [`Applier`](super::Applier) needs of the place that keeps the state.
+
+use paxos_core::{Slot, SnapshotSchedule, Time};
+
+use crate::runtime::messages::QueryGroup;
+use crate::runtime::service::{AnyReplica, ApplyError, BoxedReplica};
+
+/// Makes the state of a replica durable. The defaults are those of a state in memory.
+///
+/// After any error of these methods, the node must stop.
+pub trait StateStore {
+    /// Commits, or begins a snapshot. It is called after each slot, and after each input.
+    fn save_if_due(
+        &mut self,
+        replica: &mut dyn AnyReplica,
+        schedule: &mut SnapshotSchedule,
+    ) -> Result<(), ApplyError>;
+
+    /// Whether the replica may apply a further slot now.
+    fn has_room(&self, _replica: &dyn AnyReplica) -> bool {
+        true
+    }
+
+    /// Fails if the store has failed in a call of the replica. Its result must not be used then.
+    fn check(&self, _replica: &mut dyn AnyReplica) -> Result<(), ApplyError> {
+        Ok(())
+    }
+
+    /// Looks after the disk space of the store. It is called once a second.
+    fn maintain(&mut self, _replica: &mut dyn AnyReplica) -> Result<(), ApplyError> {
+        Ok(())
+    }
+
+    /// Offers queries about the present state. `now` is the replicated time.
+    fn offer_queries(
+        &mut self,
+        _replica: &mut dyn AnyReplica,
+        _now: Time,
+        groups: Vec<QueryGroup>,
+    ) -> Result<OfferedQueries, ApplyError> {
+        Ok(OfferedQueries::Returned(groups))
+    }
+
+    /// Lets a fetched replica take the place of the live one.
+    fn replace(
+        &mut self,
+        live: &mut BoxedReplica,
+        fetched: BoxedReplica,
+    ) -> Result<(), ApplyError> {
+        *live = fetched;
+        Ok(())
+    }
+
+    /// The log has overtaken the fetched replica that ends before this slot.
+    fn discard(&self, _end: Slot) {}
+}
+
+/// The result of [`StateStore::offer_queries`].
+#[derive(Debug)]
+pub enum OfferedQueries {
+    /// The store answers them.
+    Taken,
+    /// The replica must answer them.
+    Returned(Vec<QueryGroup>),
+    /// They must be offered again at this time.
+    Postponed(Vec<QueryGroup>, Time),
+}
