@@ -24,6 +24,9 @@ pub use crate::node::transfer::{
     TrialFailure, convert_state, has_database, read_plain_file, try_import, uses_database,
     write_plain_file,
 };
+pub use crate::runtime::admission::{
+    Admission, LogCapacity, MessageRoute, NodeCondition, QueueLimits,
+};
 pub use crate::runtime::service::panics::set_abort_writer;
 pub use crate::runtime::service::{AnyReplica, ApplyError, BoxedReplica, SlotWatch};
 

@@ -31,7 +31,7 @@ use tokio::sync::oneshot;
 use self::vote_limit::VoteLimit;
 use super::backup_calls;
 use super::heartbeat_log::HeartbeatLog;
-use crate::runtime::backpressure::LogCapacity;
+use crate::runtime::admission::LogCapacity;
 use crate::runtime::failure::Failure;
 use crate::runtime::health;
 use crate::runtime::messages::{DropInput, GatewayInput, LogInput, SurveyMessage};

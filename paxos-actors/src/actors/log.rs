@@ -24,7 +24,7 @@ use self::queue::{Job, Queue, SyncGroup};
 use self::reads::SegmentReads;
 use crate::log::writer::evicted_log;
 use crate::log::{DirectoryLock, DiskSpace, Log, LogError};
-use crate::runtime::backpressure::LogCapacity;
+use crate::runtime::admission::LogCapacity;
 use crate::runtime::backups::StoreBackups;
 use crate::runtime::chosen_log::{ReadSegments, ReaderProgress};
 use crate::runtime::environment::Writes;

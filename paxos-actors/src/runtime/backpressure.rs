@@ -1,41 +1,14 @@
-//! Decides what a node drops or refuses, from the sizes of its queues and its disk space.
+//! The sizes of a node's queues and its disk space, as its actors publish them.
 
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, AtomicUsize, Ordering};
 
-use paxos_core::{AcceptorMessage, LearnerMessage, Message, RoleKind, Time};
+use paxos_core::Time;
 
 use crate::log::DiskSpace;
+use crate::runtime::admission::{LogCapacity, NodeCondition, QueueLimits};
 use crate::runtime::clock::Clock;
 
-/// Maximum number of bytes that may wait for the log. Beyond this limit, the node drops messages
-/// that would add records, including its own, and its gateway holds back commands.
-pub(crate) const WRITE_QUEUE_MAX: usize = 32 << 20;
-
-/// Maximum number of bytes that may wait for the state machine. Beyond this limit, the node drops
-/// messages to its learner, and fetches the values when the state machine has caught up. Beyond
-/// half of it, queries and watchers are answered "busy". The leader's own commands are limited by
-/// its batches in flight. Values that wait for a verdict or a seal do not count: the learner must
-/// receive that entry, which follows them.
-pub(crate) const APPLY_QUEUE_MAX: usize = 32 << 20;
-
-/// Maximum number of bytes of values that a node with a full disk keeps without a snapshot, whether
-/// they are applied or wait. Beyond this limit, it learns no more values until there is space.
-pub(crate) const UNSAVED_MAX: u64 = 256 << 20;
-
-/// What the log accepts at the moment.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum LogCapacity {
-    /// Everything.
-    Open,
-    /// Nothing: too many bytes wait for the disk.
-    Stalled,
-    /// The disk is almost full: no new values should be proposed, but those in flight still fit.
-    Short,
-    /// The disk is full: only records without values.
-    Full,
-}
-
-/// The evidence for these decisions. Each setter names the one actor that calls it.
+/// The source of each [`NodeCondition`]. Each setter names the one actor that calls it.
 #[derive(Debug, Default)]
 pub(crate) struct Backpressure {
     log_queue: QueueBytes,
@@ -136,16 +109,19 @@ impl Backpressure {
         self.is_quorum_full.store(is_full, Ordering::Relaxed);
     }
 
+    pub(crate) fn condition(&self) -> NodeCondition {
+        NodeCondition {
+            limits: QueueLimits::DEFAULT,
+            log_queue: self.log_queue.bytes(),
+            apply_queue: self.apply_queue.bytes(),
+            unsaved: self.unsaved.load(Ordering::Relaxed),
+            log_space: self.log_space(),
+            database_space: self.database_space(),
+        }
+    }
+
     pub(crate) fn log_capacity(&self) -> LogCapacity {
-        if self.log_queue.bytes() > WRITE_QUEUE_MAX {
-            return LogCapacity::Stalled;
-        }
-        match self.log_space() {
-            DiskSpace::Enough if self.database_space() == DiskSpace::Full => LogCapacity::Short,
-            DiskSpace::Enough => LogCapacity::Open,
-            DiskSpace::Short => LogCapacity::Short,
-            DiskSpace::Full => LogCapacity::Full,
-        }
+        self.condition().log_capacity()
     }
 
     /// What the logs of the cluster accept. If too few acceptors have space, new values are held
@@ -160,57 +136,6 @@ impl Backpressure {
     pub(crate) fn accepts_proposals(&self) -> bool {
         self.cluster_capacity() == LogCapacity::Open
     }
-
-    /// Whether the apply actor has room for queries and watchers.
-    pub(super) fn accepts_reads(&self) -> bool {
-        self.apply_queue.bytes() <= APPLY_QUEUE_MAX / 2
-    }
-
-    /// Whether the apply actor has room for further chosen values.
-    pub(super) fn accepts_chosen(&self) -> bool {
-        self.apply_queue.bytes() <= APPLY_QUEUE_MAX
-    }
-
-    /// Whether a fetch should wait. The link of the peer would not repeat a dropped answer before
-    /// the state machine has run out of work.
-    pub(super) fn delays_fetches(&self, log_capacity: LogCapacity) -> bool {
-        log_capacity == LogCapacity::Stalled || self.apply_queue.bytes() > APPLY_QUEUE_MAX / 4 * 3
-    }
-
-    /// Whether a message to a role has to be dropped because of its consequences: a record for a
-    /// log that cannot accept it, or more values in memory than a node with a full disk may hold. A
-    /// timer of the sender repeats the message, as if it had been lost on the network.
-    pub(super) fn must_drop(
-        &self,
-        log_capacity: LogCapacity,
-        role: RoleKind,
-        is_own: bool,
-        message: &Message,
-    ) -> bool {
-        let stalled = log_capacity == LogCapacity::Stalled;
-        let unsaved = || self.unsaved.load(Ordering::Relaxed) > UNSAVED_MAX;
-        match (role, message) {
-            _ if matches!(log_capacity, LogCapacity::Open | LogCapacity::Short) => false,
-            (RoleKind::Acceptor, Message::Acceptor(message)) => match message {
-                // A new leader must get a no-op chosen before it can answer reads.
-                AcceptorMessage::Accept { value, .. } => stalled || value.size() > 0,
-                // The acceptor answers it without writing to disk.
-                AcceptorMessage::Confirm { .. } => false,
-                _ => stalled,
-            },
-            // The node's own proposals are limited, and have to be chosen before another node can
-            // lead.
-            (RoleKind::Learner, Message::Acceptor(_)) if is_own => false,
-            (
-                RoleKind::Learner,
-                Message::Acceptor(_)
-                | Message::Learner(
-                    LearnerMessage::Fill { .. } | LearnerMessage::Chosen { value: Some(_), .. },
-                ),
-            ) => stalled || unsaved(),
-            _ => false,
-        }
-    }
 }
 
 fn space_in(number: &AtomicU8) -> DiskSpace {
@@ -218,54 +143,5 @@ fn space_in(number: &AtomicU8) -> DiskSpace {
         0 => DiskSpace::Enough,
         1 => DiskSpace::Short,
         _ => DiskSpace::Full,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use paxos_core::{Ballot, Batch, NodeId, Slot, Value, receivers};
-
-    use super::*;
-
-    #[test]
-    fn values_are_dropped_while_the_log_cannot_accept_them() {
-        let pressure = Backpressure::default();
-        let me = NodeId(1);
-        let peer = NodeId(2);
-        let ballot = Ballot::ZERO;
-        let slot = Slot(1);
-        let accept = |value| Message::Acceptor(AcceptorMessage::Accept { ballot, slot, value });
-        let batch = Batch { stamp: Time(1), by: Ballot::ZERO, bytes: vec![7; 9].into() };
-        let noop = accept(Value::Noop);
-        let accept = accept(Value::Commands(batch));
-        let confirm = Message::Acceptor(AcceptorMessage::Confirm { ballot, round: 1 });
-        let prepare =
-            Message::Acceptor(AcceptorMessage::Prepare { ballot, first: slot, given_up: None });
-        let dropped_by = |from, message: &Message| {
-            let dropped_by = |role: &&RoleKind| {
-                pressure.must_drop(pressure.log_capacity(), **role, from == me, message)
-            };
-            receivers(message).iter().filter(dropped_by).copied().collect::<Vec<_>>()
-        };
-        let acceptor = vec![RoleKind::Acceptor];
-        let both = vec![RoleKind::Acceptor, RoleKind::Learner];
-
-        for space in [DiskSpace::Enough, DiskSpace::Short] {
-            pressure.set_log_space(space);
-            assert_eq!(dropped_by(peer, &accept), []);
-        }
-        pressure.set_log_space(DiskSpace::Full);
-        assert_eq!(
-            (dropped_by(peer, &accept), dropped_by(peer, &prepare)),
-            (acceptor.clone(), vec![])
-        );
-        assert_eq!(dropped_by(peer, &noop), []);
-        pressure.set_unsaved(UNSAVED_MAX + 1);
-        assert_eq!(dropped_by(peer, &accept), both);
-
-        pressure.set_log_space(DiskSpace::Enough);
-        pressure.log_queue().add(WRITE_QUEUE_MAX + 1);
-        assert_eq!((dropped_by(peer, &accept), dropped_by(me, &accept)), (both, acceptor.clone()));
-        assert_eq!((dropped_by(peer, &prepare), dropped_by(peer, &confirm)), (acceptor, vec![]));
     }
 }

@@ -1,6 +1,7 @@
 //! What the actors of a node share: their inputs, the router that delivers them, the clock, and
 //! the service.
 
+pub(crate) mod admission;
 pub(crate) mod backpressure;
 pub(crate) mod backups;
 pub(crate) mod catch_up;

@@ -17,7 +17,8 @@ use paxos_core::{
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::sync::watch;
 
-use crate::runtime::backpressure::{Backpressure, LogCapacity};
+use crate::runtime::admission::{Admission, MessageRoute};
+use crate::runtime::backpressure::Backpressure;
 use crate::runtime::backups::KnownBackups;
 use crate::runtime::chosen_log::{ChosenLog, ReadVotes};
 use crate::runtime::clock::Clock;
@@ -132,20 +133,22 @@ impl Router {
     /// Sends envelopes: to other nodes through links, to this node's roles directly.
     pub fn dispatch(&self, envelopes: impl IntoIterator<Item = Envelope>) {
         let mut local = ByRole::new();
-        let log_capacity = self.backpressure.log_capacity();
+        let condition = self.backpressure.condition();
         for envelope in envelopes {
-            if !self.forks.admit_messages(envelope.to)
-                && !matches!(envelope.message, Message::Local(_))
-            {
+            let is_own = envelope.to == self.me;
+            let route = if is_own { MessageRoute::Own } else { MessageRoute::ToPeer };
+            let is_forked = !self.forks.admit_messages(envelope.to);
+            let admission = condition.admit(route, is_forked, &envelope.message);
+            if admission == Admission::Forked {
                 continue;
             }
             self.observe(&NodeStep::Sent(&envelope));
             let Envelope { from, to, message } = envelope;
-            if to == self.me {
-                self.sort_by_role(&mut local, log_capacity, from, message);
-            } else if is_fetch(&message) && self.backpressure.delays_fetches(log_capacity) {
-                // The answer could be dropped, so the request is not sent.
-            } else if let Some(peers) = self.peers.get() {
+            if is_own {
+                self.sort_by_role(&mut local, admission, from, message);
+            } else if admission != Admission::Withheld
+                && let Some(peers) = self.peers.get()
+            {
                 if is_fetch(&message) {
                     // The peer then knows of a fork before it would send the values of its side.
                     self.forks.send_report(to, peers);
@@ -176,21 +179,20 @@ impl Router {
     /// Passes messages of another node to the roles. If the mailbox of a role is full, its messages
     /// are dropped, as on a lossy network.
     pub fn receive(&self, from: NodeId, messages: Vec<Message>) {
-        if !self.forks.admit_messages(from) {
-            return;
-        }
         let mut local = ByRole::new();
-        let log_capacity = self.backpressure.log_capacity();
+        let condition = self.backpressure.condition();
+        let is_forked = !self.forks.admit_messages(from);
         for message in messages {
-            self.observe(&NodeStep::Received { from, message: &message });
-            self.sort_by_role(&mut local, log_capacity, from, message);
+            let admission = condition.admit(MessageRoute::FromPeer, is_forked, &message);
+            if admission != Admission::Forked {
+                self.observe(&NodeStep::Received { from, message: &message });
+                self.sort_by_role(&mut local, admission, from, message);
+            }
         }
-        let behind = !self.backpressure.accepts_chosen();
         for (role, batch) in local {
             let Some(address) = self.actors.roles.get(&role) else { continue };
             let count = batch.len() as u64;
-            let overloaded = behind && role == RoleKind::Learner;
-            if overloaded || address.try_send(RoleInput::Deliver(batch)).is_err() {
+            if address.try_send(RoleInput::Deliver(batch)).is_err() {
                 self.gauges.count_dropped(count);
             }
         }
@@ -199,22 +201,22 @@ impl Router {
     fn sort_by_role(
         &self,
         by_role: &mut ByRole,
-        log_capacity: LogCapacity,
+        admission: Admission,
         from: NodeId,
         message: Message,
     ) {
-        let accepts = |role: RoleKind, message: &Message| {
-            let drops = self.backpressure.must_drop(log_capacity, role, from == self.me, message);
-            if drops {
+        let accepts = |role: RoleKind| {
+            let is_reached = admission.reaches(role);
+            if !is_reached {
                 self.gauges.count_dropped(1);
             }
-            !drops
+            is_reached
         };
         if let [others @ .., last] = receivers(&message) {
-            for role in others.iter().filter(|role| accepts(**role, &message)) {
+            for role in others.iter().filter(|role| accepts(**role)) {
                 by_role.entry(*role).or_default().push((from, message.clone()));
             }
-            if accepts(*last, &message) {
+            if accepts(*last) {
                 by_role.entry(*last).or_default().push((from, message));
             }
         }
@@ -249,7 +251,8 @@ impl Router {
 
     fn state_with_room(&self) -> Option<&StateActors> {
         let state = self.actors.state.as_ref()?;
-        (self.backpressure.accepts_reads() && !self.upkeep.is_replica_stuck()).then_some(state)
+        let has_room = self.backpressure.condition().accepts_reads();
+        (has_room && !self.upkeep.is_replica_stuck()).then_some(state)
     }
 
     /// Sends an input to the snapshot store.
@@ -386,7 +389,7 @@ mod tests {
 
     use super::*;
     use crate::actors::log::tests::{Nobody, router};
-    use crate::runtime::backpressure::APPLY_QUEUE_MAX;
+    use crate::runtime::admission::QueueLimits;
     use crate::runtime::messages::QueryRequest;
 
     /// Counts the messages of a learner.
@@ -442,10 +445,10 @@ mod tests {
             router.send_to_state_machine(ApplyInput::Effects(effects));
         };
         assert!(router.try_send_queries(query()));
-        apply(APPLY_QUEUE_MAX / 2);
+        apply(QueueLimits::DEFAULT.apply_queue / 2);
         receive();
         assert!(!router.try_send_queries(query()), "queries leave room for chosen values");
-        apply(APPLY_QUEUE_MAX / 2);
+        apply(QueueLimits::DEFAULT.apply_queue / 2);
         receive();
         // The mailbox keeps the order, so this message is handled after all others.
         learner.send(RoleInput::Deliver(Vec::new())).await.unwrap();

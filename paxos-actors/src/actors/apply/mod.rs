@@ -19,7 +19,7 @@ use crate::actors::state::NodeStore;
 use crate::applier::host::ApplyTimer;
 use crate::applier::watches::{Watches, send_replies};
 use crate::applier::{Applier, ApplyStep};
-use crate::runtime::backpressure::LogCapacity;
+use crate::runtime::admission::LogCapacity;
 use crate::runtime::environment::NodeStep;
 use crate::runtime::failure::Failure;
 use crate::runtime::failure_reports::LOG_TARGET;

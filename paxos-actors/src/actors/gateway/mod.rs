@@ -46,7 +46,7 @@ use schedule::Schedule;
 use crate::actors::state::StoreRules;
 use crate::applier::watches::{refuse, send_replies};
 use crate::log::DiskSpace;
-use crate::runtime::backpressure::LogCapacity;
+use crate::runtime::admission::LogCapacity;
 use crate::runtime::failure::Failure;
 use crate::runtime::messages::{
     ApplyInput, GatewayInput, PooledAnswers, RoleInput, SnapshotInput, SnapshotRequest,

@@ -40,7 +40,7 @@ use paxos_net::protocol::{
 
 use super::pending::{AdmissionKind, Connection, Pending, Source};
 use crate::config::gateway_options::GatewayOptions;
-use crate::runtime::backpressure::LogCapacity;
+use crate::runtime::admission::LogCapacity;
 use crate::runtime::messages::{AppliedBatch, PooledAnswer, QueryGroup, WatchRequest};
 use batch_delay::BatchDelay;
 use batches::Batches;

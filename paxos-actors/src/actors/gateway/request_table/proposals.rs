@@ -10,7 +10,7 @@ use paxos_net::protocol::{Call, Refused};
 
 use crate::actors::gateway::fair_queue::FairQueue;
 use crate::actors::gateway::pending::Pending;
-use crate::runtime::backpressure::LogCapacity;
+use crate::runtime::admission::LogCapacity;
 
 /// What an identity counts in a batch besides its text. Each command may have another one.
 const NAME_BYTES: usize = 8;

@@ -1,7 +1,7 @@
 //! Commands while the log of the leader cannot accept them.
 
 use super::*;
-use crate::runtime::backpressure::LogCapacity;
+use crate::runtime::admission::LogCapacity;
 
 /// Without disk space and another leader, commands are refused after this time, in microseconds.
 const PATIENCE: u64 = 750_000;
