@@ -1,5 +1,6 @@
 //! Items that only the crates of this workspace need. They can change in any release.
 
+pub use crate::actors::log::queued_size;
 pub use crate::applier::held::HeldEffects;
 pub use crate::applier::host::{ApplyHost, ApplyOutput, ApplyTimer};
 pub use crate::applier::start::OpenedGate;

@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use actix::{Actor, ActorContext, AsyncContext, Context, Handler, SpawnHandle};
 use paxos_core::upkeep::UpkeepInput;
-use paxos_core::{DiskCondition, LocalMessage, Message, Record, Synced};
+use paxos_core::{DiskCondition, Envelope, LocalMessage, Message, Record, Synced};
 
 use self::promises::PromiseReads;
 use self::queue::{Job, Queue, SyncGroup};
@@ -193,7 +193,7 @@ impl LogActor {
             // slots from its peers. The remaining space is reserved for promises.
             job.records.retain(Record::needs_sync);
         }
-        job.bytes = job.records.iter().map(size).sum::<usize>() + job.then.len() * RECORD_BYTES;
+        job.bytes = queued_size(&job.records, &job.then);
         self.router.backpressure.log_queue().add(job.bytes);
         self.submit(job, context);
     }
@@ -439,6 +439,11 @@ impl Handler<StoreBackups> for LogActor {
 /// The size in bytes that a record without its value, or a dependent message, counts in the queue.
 const RECORD_BYTES: usize = 32;
 
+/// The size of a write that counts towards the limit of the queue.
+pub fn queued_size(records: &[Record], then: &[Envelope]) -> usize {
+    records.iter().map(size).sum::<usize>() + then.len() * RECORD_BYTES
+}
+
 fn size(record: &Record) -> usize {
     match record {
         Record::Accepted { value, .. } | Record::Chosen { value: Some(value), .. } => {
@@ -472,8 +477,8 @@ pub(crate) mod tests {
 
     use paxos_core::upkeep::UpkeepStatus;
     use paxos_core::{
-        Ballot, Batch, ClusterId, Envelope, ForkCheck, FrameworkVersion, MemberRole, Membership,
-        NodeId, PeerRun, Persist, Slot, Time, Value,
+        Ballot, Batch, ClusterId, ForkCheck, FrameworkVersion, MemberRole, Membership, NodeId,
+        PeerRun, Persist, Slot, Time, Value,
     };
     use tokio::sync::mpsc::unbounded_channel;
     use tokio::sync::oneshot;
