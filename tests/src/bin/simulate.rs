@@ -7,7 +7,7 @@ use clap::{Parser, ValueEnum};
 use derive_more::AddAssign;
 use paxos_simulator::checkers::locks::LockCounts;
 use paxos_simulator::simulation::{
-    AdaptationCounts, Counts, DropCounts, Plan, Report, Service, run_traced, run_with,
+    AdaptationCounts, Counts, DropCounts, Plan, QueueCounts, Report, Service, run_traced, run_with,
 };
 use paxos_tests::seeds::{FaultsByKind, Rate, SeedArguments, SeedRuns, run_range};
 use serde::{Deserialize, Serialize};
@@ -113,6 +113,7 @@ impl Simulations {
         } else {
             plan.with_adaptation().with_retained_log().with_late_faults()
         };
+        let plan = plan.with_small_queues();
         if self.has_eviction { plan.with_eviction() } else { plan }
     }
 }
@@ -249,6 +250,7 @@ impl Sums {
             rejoined_witnesses,
             adaptation,
             drops: _,
+            queues: QueueCounts { to_acceptors, to_learners, fetches },
         } = self.counts;
         format!(
             "{} runs with the latest framework, {keys} idempotency keys, {repeated_keys} repeats \
@@ -258,7 +260,8 @@ impl Sums {
              {strandings} leaders with stranded batches, {refused_copies} copies refused after an \
              expiry, {old_disks} disks rolled back, {stopped_at_forks} nodes stopped at a fork, \
              {rejoins} rejoins, {rejoined_witnesses} of them by witnesses, \
-             {blocked_services} blocked services; {}",
+             {blocked_services} blocked services; overloaded nodes dropped {to_acceptors} messages \
+             to acceptors, {to_learners} to learners and {fetches} fetches; {}",
             self.switches,
             quiet_seconds / 3600,
             describe_adaptation(adaptation)

@@ -7,12 +7,13 @@ use std::ptr::fn_addr_eq;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use paxos_actors::log::{Disk, MemoryDisk};
+use paxos_actors::internal::Applier;
+use paxos_actors::log::{Disk, DiskError, MemoryDisk};
 use paxos_core::{
     Applied, Effect, EventBuffer, Input, NodeId, Page, Recovered, Replica, Role, RoleKind, Slot,
     SnapshotSchedule, Time, Undecodable, Value,
 };
-use paxos_simulator::canaries::{Canary, Detection, Property, all};
+use paxos_simulator::canaries::{Canary, Detection, Property, UnalignedSchedule, all};
 use paxos_simulator::simulation::{
     AnyRole, Comparison, NoPlantedBug, Plan, PlantedBug, Service, Services, WatchQuery, run,
     run_with, run_with_bug,
@@ -160,14 +161,30 @@ fn the_nodes_report_what_differs_and_name_the_node() {
 }
 
 /// A bug in `apply`, on nodes that do not align their snapshots.
-struct Unaligned(Box<dyn PlantedBug>);
+struct Unaligned(Box<dyn PlantedBug>, UnalignedSchedule);
 
 impl PlantedBug for Unaligned {
     fn comparison(&self) -> Comparison {
         Comparison::ByNodes
     }
 
-    fn align(&mut self, _: &mut SnapshotSchedule, _: Option<u64>) {}
+    fn before_step(&mut self, node: NodeId, applier: &mut Applier) -> Result<(), DiskError> {
+        self.1.before_step(node, applier)
+    }
+
+    fn on_scheduled(
+        &mut self,
+        schedule: &mut SnapshotSchedule,
+        replica: &Replica<Services>,
+        slot: Slot,
+        value: &Value,
+    ) {
+        self.1.on_scheduled(schedule, replica, slot, value);
+    }
+
+    fn after_step(&mut self, applier: &mut Applier) -> Result<(), DiskError> {
+        self.1.after_step(applier)
+    }
 
     fn apply(
         &mut self,
@@ -184,7 +201,8 @@ impl PlantedBug for Unaligned {
 fn unaligned_snapshots_hide_states_that_differ() {
     let canary = Canary::named("states-differ-after-backups").unwrap();
     let Detection::Seeds(plan) = canary.detected_by else { panic!("the canary has no plan") };
-    let is_hidden = |seed| run_with_bug(seed, plan, &mut Unaligned((canary.bug)())).is_ok();
+    let unaligned = || Unaligned((canary.bug)(), UnalignedSchedule::default());
+    let is_hidden = |seed| run_with_bug(seed, plan, &mut unaligned()).is_ok();
     assert!((0..5).any(|seed| is_hidden(seed) && canary.run(seed).is_some()));
 }
 

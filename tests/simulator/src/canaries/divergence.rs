@@ -1,13 +1,15 @@
 //! Replicas that differ. The checkers do not compare them here, so the nodes must raise the alarm.
 
-use paxos_core::{Batch, NodeId, Slot, SnapshotSchedule, Time, Value};
+use paxos_actors::internal::Applier;
+use paxos_actors::log::DiskError;
+use paxos_core::{Batch, Effect, NodeId, Replica, Slot, SnapshotSchedule, Time, Value};
 
 use super::Detection::Seeds;
 use super::plans::{latest_framework, with_frequent};
 use super::role_bugs::replicas;
 use super::{Canary, Property};
 use crate::simulation::services::Deviation;
-use crate::simulation::{Comparison, FaultKind, Plan, PlantedBug};
+use crate::simulation::{Comparison, FaultKind, Plan, PlantedBug, Services};
 
 pub(super) const CANARIES: &[Canary] = &[
     Canary {
@@ -40,7 +42,7 @@ pub(super) const CANARIES: &[Canary] = &[
         rule: "the log determines the slots at which replicas compare their states",
         source: "the rule of `SnapshotSchedule::align`",
         detected_by: Seeds(frequent_backups),
-        bug: || Box::new(Unaligned),
+        bug: || Box::new(UnalignedSchedule::default()),
     },
 ];
 
@@ -80,9 +82,37 @@ fn deviates(deviation: Deviation) -> Box<dyn PlantedBug> {
     })
 }
 
-/// Each node counts the bytes since its own last snapshot.
-struct Unaligned;
+/// Each node counts the bytes since its own last snapshot. During a step, the bug keeps the schedule
+/// away from the applier, and then adds the slot itself.
+#[derive(Debug, Default)]
+pub struct UnalignedSchedule(Option<SnapshotSchedule>);
 
-impl PlantedBug for Unaligned {
-    fn align(&mut self, _: &mut SnapshotSchedule, _: Option<u64>) {}
+impl PlantedBug for UnalignedSchedule {
+    fn before_step(&mut self, _: NodeId, applier: &mut Applier) -> Result<(), DiskError> {
+        if let Some(Effect::Apply { .. }) = applier.held().first() {
+            let unused = SnapshotSchedule::new(u64::MAX, 0);
+            self.0 = Some(std::mem::replace(applier.parts().snapshot_schedule, unused));
+        }
+        Ok(())
+    }
+
+    fn on_scheduled(
+        &mut self,
+        schedule: &mut SnapshotSchedule,
+        replica: &Replica<Services>,
+        slot: Slot,
+        value: &Value,
+    ) {
+        if let Some(kept) = self.0.take() {
+            *schedule = kept;
+            schedule.add(slot, value, replica.configurations());
+        }
+    }
+
+    fn after_step(&mut self, applier: &mut Applier) -> Result<(), DiskError> {
+        if let Some(kept) = self.0.take() {
+            *applier.parts().snapshot_schedule = kept;
+        }
+        Ok(())
+    }
 }

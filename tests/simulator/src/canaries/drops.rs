@@ -3,19 +3,20 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use paxos_actors::internal::StoredGate;
+use paxos_actors::internal::{AnyReplica, Applier, ApplierParts, StoredGate};
 use paxos_actors::log::DiskError;
-use paxos_core::internal::{DropEntry, DropMessage, DropOutput, GateDecision, SlotHold};
+use paxos_core::internal::{DropEntry, DropGate, DropMessage, DropOutput, SlotHold};
 use paxos_core::upkeep::UpkeepInput;
-use paxos_core::{Configurations, Life, MemberRole, NodeId, Replica, Slot};
+use paxos_core::{
+    Ballot, Batch, Configurations, Effect, ExtendedEntry, Life, MemberRole, NodeId, Slot, Time,
+    Value,
+};
 
 use super::Detection::Seeds;
 use super::disks::DiskBug;
 use super::role_bugs::upkeeps;
 use super::{Canary, Property};
-use crate::simulation::{
-    FailingCommands, FaultKind, FaultRate, NoPlantedBug, Plan, PlantedBug, Services,
-};
+use crate::simulation::{FailingCommands, FaultKind, FaultRate, Plan, PlantedBug};
 
 pub(super) const CANARIES: &[Canary] = &[
     Canary {
@@ -32,7 +33,7 @@ pub(super) const CANARIES: &[Canary] = &[
         rule: "a replica never holds a slot that it has completed",
         source: "drops, invariant 2",
         detected_by: Seeds(frequent_failures),
-        bug: || Box::new(NotesLate),
+        bug: || Box::new(NotesLate::default()),
     },
     Canary {
         id: "restart-ends-a-hold",
@@ -113,70 +114,84 @@ fn with_new_members(plan: Plan) -> Plan {
     Plan { roles_change: true, ..plan }
 }
 
-type GateAnswer = Result<GateDecision, DiskError>;
+type GateChange = Result<(), DiskError>;
 
-/// Replaces the admission of each slot.
+/// Changes the gate before the applier asks it to admit a slot.
 fn gates(
-    admit: impl FnMut(NodeId, &mut StoredGate, &Replica<Services>) -> GateAnswer + 'static,
+    change: impl FnMut(NodeId, &mut StoredGate, &dyn AnyReplica) -> GateChange + 'static,
 ) -> Box<dyn PlantedBug> {
-    Box::new(AdmissionBug(admit))
+    Box::new(GateBug(change))
 }
 
-struct AdmissionBug<F>(F);
+struct GateBug<F>(F);
 
-impl<F> PlantedBug for AdmissionBug<F>
-where
-    F: FnMut(NodeId, &mut StoredGate, &Replica<Services>) -> GateAnswer,
-{
-    fn admit(
-        &mut self,
-        node: NodeId,
-        stored: &mut StoredGate,
-        replica: &Replica<Services>,
-    ) -> GateAnswer {
-        (self.0)(node, stored, replica)
+impl<F: FnMut(NodeId, &mut StoredGate, &dyn AnyReplica) -> GateChange> PlantedBug for GateBug<F> {
+    fn before_step(&mut self, node: NodeId, applier: &mut Applier) -> GateChange {
+        if let Some(Effect::Restore { .. }) = applier.held().first() {
+            return Ok(());
+        }
+        let ApplierParts { gate, replica, .. } = applier.parts();
+        (self.0)(node, gate, replica)
     }
 }
 
+/// Asks the gate as the applier will. A repeated question changes nothing.
+fn admit(stored: &mut StoredGate, replica: &dyn AnyReplica) -> GateChange {
+    stored.admit(replica.next(), replica.framework_version(), replica.configurations()).map(drop)
+}
+
+/// A wait keeps the deciders of its first question.
 fn only_voters_decide() -> Box<dyn PlantedBug> {
     gates(|me, stored, replica| {
         let slot = replica.next();
         let mut membership = replica.configurations().at(slot).clone();
         membership.members.retain(|node, member| *node == me || member.role == MemberRole::Voter);
         let voters = Configurations::genesis(membership);
-        stored.admit(slot, replica.framework_version(), &voters)
+        stored.admit(slot, replica.framework_version(), &voters).map(drop)
     })
 }
 
-/// Notes a slot only when the next one begins.
-struct NotesLate;
+/// Notes a slot only when the next one begins: after a slot, the gate returns to its state before.
+#[derive(Default)]
+struct NotesLate(Option<(Slot, DropGate)>);
 
 impl PlantedBug for NotesLate {
-    fn admit(
-        &mut self,
-        node: NodeId,
-        stored: &mut StoredGate,
-        replica: &Replica<Services>,
-    ) -> GateAnswer {
-        NoPlantedBug.complete(stored, Slot(replica.next().0 - 1))?;
-        NoPlantedBug.admit(node, stored, replica)
+    fn before_step(&mut self, _: NodeId, applier: &mut Applier) -> GateChange {
+        let ApplierParts { gate: stored, replica, .. } = applier.parts();
+        stored.update(|gate| gate.on_completed(Slot(replica.next().0 - 1)))?;
+        admit(stored, replica)?;
+        self.0 = Some((replica.next(), stored.gate().clone()));
+        Ok(())
     }
 
-    fn complete(&mut self, _: &mut StoredGate, _: Slot) -> Result<(), DiskError> {
-        Ok(())
+    fn after_step(&mut self, applier: &mut Applier) -> GateChange {
+        match self.0.take() {
+            Some((slot, before)) if slot.next() == applier.replica().next() => {
+                applier.parts().gate.update(|gate| *gate = before)
+            }
+            _ => Ok(()),
+        }
     }
 }
 
-/// The second process that arrives at a hold tries the slot, as its program may be corrected.
+/// The second process that arrives at a hold tries the slot, as its program may be corrected. Its
+/// gate sees a retry that the log does not have.
 fn restart_ends_hold() -> Box<dyn PlantedBug> {
     let mut arrivals = BTreeMap::new();
     gates(move |node, stored, replica| {
         let has_held = stored.gate().holds();
-        let decision = NoPlantedBug.admit(node, stored, replica)?;
-        let Some(hold) = present_hold(stored).filter(|_| !has_held) else { return Ok(decision) };
-        let count = arrivals.entry((node, replica.next(), hold)).or_insert(0);
+        admit(stored, replica)?;
+        let Some(hold) = present_hold(stored).filter(|_| !has_held) else { return Ok(()) };
+        let slot = replica.next();
+        let count = arrivals.entry((node, slot, hold)).or_insert(0);
         *count += 1;
-        Ok(if *count == 2 { GateDecision::Run } else { decision })
+        if *count != 2 {
+            return Ok(());
+        }
+        let retry = DropEntry::Verdict { slot, round: hold.round, drops: None };
+        let bytes = ExtendedEntry::Drops(retry).encode();
+        let value = Value::Commands(Batch { stamp: Time(0), by: Ballot::ZERO, bytes });
+        stored.update(|gate| gate.on_chosen(slot, &value))
     })
 }
 
@@ -184,8 +199,8 @@ fn restart_ends_hold() -> Box<dyn PlantedBug> {
 fn old_hold_counts() -> Box<dyn PlantedBug> {
     let mut holds: BTreeMap<Slot, BTreeMap<NodeId, SlotHold>> = BTreeMap::new();
     gates(move |node, stored, replica| {
-        let decision = NoPlantedBug.admit(node, stored, replica)?;
-        let Some(own) = present_hold(stored) else { return Ok(decision) };
+        admit(stored, replica)?;
+        let Some(own) = present_hold(stored) else { return Ok(()) };
         let slot = replica.next();
         let holds = holds.entry(slot).or_default();
         holds.insert(node, own);
@@ -193,7 +208,7 @@ fn old_hold_counts() -> Box<dyn PlantedBug> {
             let hold = Some(SlotHold { round: own.round, ..*old });
             stored.update(|gate| gate.on_message(*peer, DropMessage::Waiting { slot, hold }))?;
         }
-        Ok(decision)
+        Ok(())
     })
 }
 
@@ -203,13 +218,14 @@ fn present_hold(stored: &StoredGate) -> Option<SlotHold> {
     stored.gate().holds().then_some(hold)
 }
 
+/// A replica that is no decider assumes that the slot has no drops.
 fn does_not_ask() -> Box<dyn PlantedBug> {
     gates(|node, stored, replica| {
-        if replica.configurations().at(replica.next()).members.contains_key(&node) {
-            NoPlantedBug.admit(node, stored, replica)
-        } else {
-            Ok(GateDecision::Run)
+        let slot = replica.next();
+        if replica.configurations().at(slot).members.contains_key(&node) {
+            return Ok(());
         }
+        stored.update(|gate| gate.on_state(slot.next(), []))
     })
 }
 

@@ -3,7 +3,9 @@
 use paxos_actors::internal::EvictedLog;
 use paxos_actors::log::DiskError;
 use paxos_core::internal::{LoggedSlots, VoteFetch, evict_scheduled};
-use paxos_core::{Envelope, Message, Promise, ProposerMessage, Role, Slot, SnapshotSchedule};
+use paxos_core::{
+    Envelope, Message, Promise, ProposerMessage, Replica, Role, Slot, SnapshotSchedule, Value,
+};
 use paxos_probes::role_state::edit;
 use serde_json::json;
 
@@ -11,7 +13,7 @@ use super::Detection::Seeds;
 use super::plans::{frequent_leader_changes, latest_framework, with_frequent};
 use super::role_bugs::acceptors;
 use super::{Canary, Property};
-use crate::simulation::{FaultKind, Plan, PlantedBug};
+use crate::simulation::{FaultKind, Plan, PlantedBug, Services};
 
 pub(super) const CANARIES: &[Canary] = &[
     Canary {
@@ -93,7 +95,13 @@ impl PlantedBug for ChangesPages {
 struct EvictsApplied(LoggedSlots);
 
 impl PlantedBug for EvictsApplied {
-    fn evict(&mut self, _: &EvictedLog, schedule: &mut SnapshotSchedule, slot: Slot) {
+    fn on_scheduled(
+        &mut self,
+        schedule: &mut SnapshotSchedule,
+        _: &Replica<Services>,
+        slot: Slot,
+        _: &Value,
+    ) {
         self.0.insert(slot);
         evict_scheduled(schedule, 0, || self.0.clone());
     }

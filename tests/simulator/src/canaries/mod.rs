@@ -30,6 +30,7 @@ mod watches;
 
 use std::panic;
 
+pub use self::divergence::UnalignedSchedule;
 use crate::checkers::reporting_checker;
 use crate::simulation::{Plan, PlantedBug, run_with_bug};
 

@@ -1,6 +1,7 @@
 //! A node that has applied a command never gives it up, even if other nodes have lost their votes.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use paxos_core::{NodeId, Record, Recovered, Slot, Value};
 
@@ -63,12 +64,24 @@ impl Ancestry {
         }
     }
 
-    /// A node has started, and has applied its log.
+    /// A node has started, and has applied its log, except for the `waiting` slots.
     ///
     /// # Errors
     /// A description of the violation.
-    pub fn started(&mut self, node: NodeId, recovered: Point) -> Result<(), String> {
+    pub fn started(
+        &mut self,
+        node: NodeId,
+        recovered: Point,
+        waiting: Option<Range<Slot>>,
+    ) -> Result<(), String> {
         self.unrecorded.retain(|(other, _), _| *other != node);
+        if let (Some(waiting), Some(&durable)) = (waiting, self.durable.get(&node))
+            && durable.0 <= waiting.end
+            && self.continues(durable, recovered)
+        {
+            // The log still has these slots, but the gate must first ask for their drops.
+            return Ok(());
+        }
         match self.durable.insert(node, recovered) {
             Some(durable) if !self.continues(recovered, durable) => {
                 Err(format!("ancestry: {node} starts without its history below {}", durable.0))

@@ -7,6 +7,7 @@ use std::fmt;
 use std::time::Duration;
 
 use paxos_core::membership::MembershipError;
+use paxos_core::upkeep::{AppliedSlots, ReplicaSummary, UpkeepInput};
 use paxos_core::{
     Envelope, FrameworkVersion, Membership, NodeId, Random, ReadLevel, Replica, Time,
 };
@@ -361,13 +362,17 @@ impl Cluster {
     /// If the node does not run.
     pub fn corrupt_state(&mut self, node: u64) {
         let running = self.world.running.get_mut(&NodeId(node)).expect("the node runs");
-        edit_replica(&mut running.replica, |state| {
+        edit_replica(running.replica_mut(), |state| {
             // The time of the counter's alarm is the last field.
             if let Some(last) = state.machine.last_mut() {
                 *last ^= 1;
             }
         });
-        running.unreported.restored(running.replica.log_digest());
+        // The edit has replaced the replica, and with it the hashes of its replies.
+        let mut unreported = AppliedSlots::default();
+        unreported.restored(running.replica().log_digest());
+        let report = unreported.report(ReplicaSummary::of(running.replica()));
+        self.world.send_to_upkeep(NodeId(node), UpkeepInput::Applied(report));
     }
 
     /// Stops each client after its current operation.
@@ -421,7 +426,7 @@ impl Cluster {
 
     fn replica(&self, node: u64) -> &Replica<Services> {
         let running = self.world.running.get(&NodeId(node));
-        &running.expect("the node runs").replica
+        running.expect("the node runs").replica()
     }
 
     /// The node that considers itself the leader; of several, the one with the highest ballot.
@@ -495,7 +500,7 @@ impl Cluster {
     /// The last slot that the node has applied; 0 if it does not run.
     pub fn applied(&self, node: u64) -> u64 {
         let running = self.world.running.get(&NodeId(node));
-        running.map_or(0, |running| running.replica.next().0 - 1)
+        running.map_or(0, |running| running.replica().next().0 - 1)
     }
 
     /// The first slot that the node's log has not trimmed.

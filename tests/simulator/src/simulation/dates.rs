@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use paxos_core::{ExtendedEntry, LocalMessage, NodeId, Proposal, Value};
 
-use super::state_machine::AppliedSlot;
+use super::completed_slots::AppliedSlot;
 use super::world::World;
 use crate::checkers::dates::Reading;
 

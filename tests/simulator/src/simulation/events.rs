@@ -6,9 +6,9 @@ use std::collections::BinaryHeap;
 use paxos_core::internal::VoteFetch;
 use paxos_core::{Envelope, NodeId, RoleKind, Time};
 
-use super::gates::GateTimer;
 use super::local_order::HeldMessage;
 use super::plan::FaultKind;
+use super::state_machine::ReplicaTimer;
 use super::upkeep::UpkeepEvent;
 
 /// A simulated event.
@@ -20,8 +20,8 @@ pub(super) enum Event {
     DeliverHeld(Box<HeldMessage>),
     /// Something happens to the upkeep of an incarnation.
     Upkeep(NodeId, u64, Box<UpkeepEvent>),
-    /// A timer of the gate of an incarnation expires.
-    Gate(NodeId, u64, GateTimer),
+    /// A timer of the state machine of an incarnation expires.
+    Replica(NodeId, u64, ReplicaTimer),
     /// An operator deploys the next program.
     Deploy,
     /// An operator changes the length of leases.

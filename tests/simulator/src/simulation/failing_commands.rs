@@ -89,6 +89,11 @@ struct Defect {
 }
 
 impl Plan {
+    /// Whether a node agrees to drops.
+    pub(super) fn consents(&self, node: NodeId) -> bool {
+        self.failing_commands.is_none_or(|failing| failing.without_consent != Some(node))
+    }
+
     /// The same cluster in a short run with failing commands.
     pub fn with_failing_commands(mut self) -> Self {
         let mut random = Random::new(self.adaptation.seed.rotate_left(8));
@@ -235,7 +240,7 @@ impl World<'_> {
         match entry {
             DropEntry::Verdict { slot, drops: Some(_), .. } => {
                 let membership = self.agreement.memberships().at(slot);
-                if let Some(node) = membership.replicas().find(|node| !self.consents(*node)) {
+                if let Some(node) = membership.replicas().find(|node| !self.plan.consents(*node)) {
                     return Err(format!("drops: {at} drops without the consent of {node}"));
                 }
                 self.counts.drops.drops += 1;
@@ -248,10 +253,6 @@ impl World<'_> {
             DropEntry::Started { .. } => {}
         }
         Ok(())
-    }
-
-    pub(super) fn consents(&self, node: NodeId) -> bool {
-        self.plan.failing_commands.is_some_and(|plan| plan.without_consent != Some(node))
     }
 
     /// The process of a node ends within a command.
@@ -303,7 +304,7 @@ impl World<'_> {
     /// In a cluster at rest, a command fails on all replicas. No earlier fault excuses a node now.
     pub(super) fn fail_last_command(&mut self) -> Result<(), String> {
         for node in self.running.keys().copied().collect::<Vec<_>>() {
-            self.maintain_gate(node)?;
+            self.maintain_replica(node)?;
             self.hosts.entry(node).and_modify(|host| host.may_lack_note = false);
         }
         self.defects.wants_last = true;
@@ -333,13 +334,14 @@ impl World<'_> {
     fn is_drop_promised(&self, node: NodeId, slot: Slot) -> bool {
         let running = &self.running[&node];
         let takes_part = |decider: NodeId| {
-            let life = running.replica.configurations().life_at(decider, slot);
+            let life = running.replica().configurations().life_at(decider, slot);
             let host = &self.hosts[&decider];
-            self.consents(decider) && !host.damaged && host.life == life
+            self.plan.consents(decider) && !host.damaged && host.life == life
         };
-        let is_in_doubt = self.hosts[&node].may_lack_note
-            && running.gated.as_ref().is_some_and(|gated| gated.doubts(slot));
-        running.replica.framework_version() >= FrameworkVersion::V4
+        let doubtful_below = running.applier.gate().note().doubtful_below;
+        let is_in_doubt =
+            self.hosts[&node].may_lack_note && doubtful_below.is_none_or(|end| slot < end);
+        running.replica().framework_version() >= FrameworkVersion::V4
             && !is_in_doubt
             && !self.defects.checker.is_completed(slot)
             && !self.defects.checker.is_sealed(slot)

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use paxos_actors::log::{DiskOperation, Inspection};
 use paxos_core::{
-    ElectionMessage, Envelope, Input, LocalMessage, Message, NodeId, Recovered, RoleKind, Slot,
-    Time,
+    ElectionMessage, Envelope, FrameworkVersion, Input, LocalMessage, Message, NodeId, Recovered,
+    RoleKind, Slot, Time,
 };
 use paxos_machines::partitions;
 
@@ -127,7 +127,6 @@ impl World<'_> {
     pub(super) fn stop(&mut self, node: NodeId, stop_kind: StopKind) {
         let genesis = self.genesis();
         let Some(mut running) = self.running.remove(&node) else { return };
-        self.waiting_reads.retain(|(reader, _), _| *reader != node);
         let Some(host) = self.hosts.get_mut(&node) else { return };
         let busy = running.pending_writes() > 0;
         let in_write = self.random.below(2) == 0;
@@ -135,9 +134,7 @@ impl World<'_> {
         match stop_kind {
             StopKind::Shutdown => {
                 running.mark_synced();
-                if let Some(gated) = &mut running.gated {
-                    host.may_lack_note |= gated.stored.close().is_err();
-                }
+                host.may_lack_note |= running.applier.parts().gate.close().is_err();
             }
             StopKind::Kill => {
                 // The process ends during the last write or while it takes a snapshot.
@@ -357,7 +354,8 @@ impl World<'_> {
             0 => self.plan.membership.service_version,
             _ => self.plan.last_service_version(),
         };
-        let (running, recovered) = match host.start(&self.plan, seed, now, self.bug) {
+        host.may_lack_note |= host.release < FrameworkVersion::V4;
+        let (mut running, recovered) = match host.start(&self.plan, seed, now, self.bug) {
             Ok(started) => started,
             Err(message) => {
                 host.lost = true;
@@ -375,10 +373,17 @@ impl World<'_> {
         if self.has_all_votes() {
             self.check_recovered(node, &running, &recovered)?;
         }
+        let first = running.replica().next();
+        let has_verdicts = self.plan.failing_commands.is_some();
+        let unapplied = if has_verdicts { recovered.chosen(first) } else { Default::default() };
         self.hosts.entry(node).and_modify(|host| host.durable = recovered);
         // A membership change may have been written just before the process ended.
         self.apply_chosen_membership();
-        self.replication.started(node, running.replica.next());
+        for (slot, (_, value)) in unapplied {
+            self.check_verdict(slot, &value)?;
+        }
+        self.replication.started(node, running.next().unwrap_or(first));
+        running.program = self.defects.program;
         self.trace(node, || format!("starts, incarnation {}", running.incarnation()));
         self.start_roles(node, running)
     }
@@ -406,24 +411,18 @@ impl World<'_> {
     }
 
     fn start_roles(&mut self, node: NodeId, mut running: Running) -> Result<(), String> {
-        // The previous process may have had chosen slots that it had not applied yet.
-        for (value, applied) in std::mem::take(&mut running.applied_at_start) {
-            self.check_applied(node, &value, &applied)?;
-        }
-        if self.plan.late_faults.rolls_back_disks {
-            self.ancestry.started(node, point_of(&running.replica))?;
-        }
         let start_messages = std::mem::take(&mut running.start_messages);
         self.running.insert(node, running);
-        self.start_gate(node)?;
-        if !self.running.contains_key(&node) {
-            return Ok(());
+        self.replay_log(node)?;
+        let Some(running) = self.running.get(&node) else { return Ok(()) };
+        if self.plan.late_faults.rolls_back_disks {
+            let waiting = running.applier.held().slots();
+            self.ancestry.started(node, point_of(running.replica()), waiting)?;
         }
         for message in start_messages {
             let message = Message::Local(message);
             self.post(Duration::ZERO, Envelope { from: node, to: node, message });
         }
-        self.snapshot_if_due(node)?;
         self.start_upkeep(node)?;
         self.report_deadline(node);
         self.input(node, RoleKind::Election, Input::Timeout)

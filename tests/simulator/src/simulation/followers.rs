@@ -94,13 +94,14 @@ impl World<'_> {
         follower.incarnation = running.incarnation();
         let mut updates = VecDeque::new();
         let passed = follower.cursor.next() - 1;
-        let next = running.replica.next();
+        let next = running.replica().next();
         if follower.cursor.is_caught_up() {
             let topic = topic(&room_name(follower.room));
             let topics = [TopicFilter::Exact(topic.clone())];
             let query =
                 WatchQuery { watcher: id, topics: &topics, after: follower.after, max: EVENTS_MAX };
-            let page = self.bug.answer_watcher(follower.node, &running.recent_events, &query);
+            let page =
+                self.bug.answer_watcher(follower.node, running.applier.watches().recent(), &query);
             self.watches.answered(id, &topic, &page)?;
             match page {
                 Page::Events { events, end } => {
@@ -116,7 +117,7 @@ impl World<'_> {
                 }
             }
         } else if next >= follower.cursor.next_slot() {
-            let page = running.replica.machine().page(follower.room, follower.cursor.next_page());
+            let page = running.replica().machine().page(follower.room, follower.cursor.next_page());
             let read = follower.cursor.read(next, page, &mut updates);
             read.map_err(|error| format!("followers: {error}"))?;
             follower.after = Position::start_of(next);

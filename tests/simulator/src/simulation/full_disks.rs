@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use paxos_core::upkeep::UpkeepInput;
-use paxos_core::{AcceptorMessage, DiskCondition, Envelope, LocalMessage, Message, NodeId};
+use paxos_core::{DiskCondition, Envelope, LocalMessage, Message, NodeId};
 
 use super::events::Event;
 use super::node::Running;
@@ -28,15 +28,6 @@ impl World<'_> {
             host.disk().faults.no_space = false;
         }
         Ok(())
-    }
-
-    /// Whether the receiver's disk is too full to log the value in this message.
-    pub(super) fn has_no_space_for(&self, envelope: &Envelope) -> bool {
-        let full = self.running.get(&envelope.to).is_some_and(|running| running.full);
-        match &envelope.message {
-            Message::Acceptor(AcceptorMessage::Accept { value, .. }) => full && value.size() > 0,
-            _ => false,
-        }
     }
 
     /// Reports a changed disk condition to the upkeep. If the disk is full, it also

@@ -298,7 +298,7 @@ impl World<'_> {
         self.locks.check_end(self.plan.service_timers)?;
         for running in self.running.values().filter(|running| running.next().is_some()) {
             for lock in 0..LOCKS {
-                let machine = running.replica.machine();
+                let machine = running.replica().machine();
                 let Some(view) = machine.lock(lock) else { continue };
                 let holders = view.holders.iter().map(|holder| holder.session.0).collect();
                 let queue = machine.queue(lock).into_iter().map(|session| session.0).collect();

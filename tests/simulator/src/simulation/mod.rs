@@ -3,10 +3,12 @@
 //! The same seed always produces the same run and the same trace hash.
 
 mod adaptation;
+mod apply_host;
 pub mod chat_requests;
 mod client;
 mod clock;
 pub mod cluster;
+mod completed_slots;
 pub mod counter_requests;
 mod dates;
 mod events;
@@ -16,7 +18,6 @@ mod faults;
 mod followers;
 mod frameworks;
 mod full_disks;
-mod gates;
 mod late_faults;
 mod lease_changes;
 mod leases;
@@ -31,6 +32,7 @@ mod old_disks;
 mod plan;
 mod planned_steps;
 mod planted_bug;
+mod queues;
 mod quiet_hours;
 mod rejoins;
 mod report;
@@ -57,6 +59,7 @@ pub use node::CLUSTER;
 pub use plan::{DRIFT_PPM, FAULT_KINDS, FaultCounts, FaultKind, FaultRate, Plan, Settings};
 pub use plan::{quorums, separate_random};
 pub use planted_bug::{AnyRole, Comparison, NoPlantedBug, PlantedBug, WatchQuery};
+pub use queues::QueueCounts;
 pub use report::{Counts, Report};
 pub use services::{Service, Services};
 pub use situations::Situation;

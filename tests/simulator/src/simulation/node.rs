@@ -1,37 +1,35 @@
 //! A simulated node: its disk, its clock and, while it runs, its roles and the production log.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
-use paxos_actors::internal::{EvictedLog, evicted_log, open_log};
+use paxos_actors::internal::{Applier, OpenedGate, open_log, queued_size};
 use paxos_actors::log::{
     self, ChosenReader, DataIdentity, DiskSpace, Log, LogError, LogOptions, MemoryDisk,
     RetainedLog, Snapshots,
 };
-use paxos_core::internal::{RoleAssembly, drop_history, plan_drops, untrimmed_slots};
-use paxos_core::upkeep::{AppliedSlots, ReplicaSummary, UpkeepOptions};
+use paxos_actors::messages::ApplyInput;
+use paxos_core::internal::{CommandPlace, GateOptions, RoleAssembly, plan_drops, untrimmed_slots};
+use paxos_core::upkeep::{ReplicaSummary, UpkeepOptions};
 use paxos_core::{
-    Acceptor, Applied, Ballot, ClusterId, Configurations, DivergenceCheck, Effect, Election,
-    Envelope, EventBuffer, EventBufferOptions, ExtendedEffect, ExtendedInput, Fork, ForkCheck,
-    FrameworkVersion, HostedRoles, Input, Learner, Life, LocalMessage, MemberRole,
-    MembershipStatus, NodeId, Persist, Proposer, Record, Recovered, Replica, Role, RoleKind,
-    ServiceTypes, Slot, SnapshotSchedule, SnapshotSync, Status, Time, Undecodable, Upkeep, Value,
+    Acceptor, Ballot, ClusterId, Configurations, DivergenceCheck, Effect, Election, Envelope,
+    EventBufferOptions, ExtendedEffect, ExtendedInput, Fork, ForkCheck, FrameworkVersion,
+    HostedRoles, Input, Learner, Life, LocalMessage, MemberRole, MembershipStatus, NodeId, Persist,
+    Proposer, Record, Recovered, Replica, Role, RoleKind, ServiceTypes, Slot, SnapshotSchedule,
+    SnapshotSync, Status, Time, Upkeep, Value,
 };
 
+use super::apply_host::{ReplicaOutput, typed, typed_mut};
 use super::clock::Clock;
-use super::gates::GatedTasks;
 use super::node_eviction::NodeEviction;
-use super::old_disks::point_of;
 use super::plan::Plan;
 use super::planted_bug::{AnyRole, PlantedBug};
 use super::service_timers::ServiceTimers;
 use super::services::Services;
 use super::snapshots::{DueSnapshot, EncodedState};
-use super::state_machine::{AppliedSlot, StateMachineTask};
 use super::upkeep::UpkeepDriver;
-use crate::checkers::ancestry::Point;
 use crate::checkers::dates::{DateLag, Dates};
 use crate::checkers::leader_reports::LeaderReports;
 
@@ -131,7 +129,24 @@ impl Host {
         options
     }
 
-    /// Starts the node from its disk.
+    /// A witness and the programs of old releases have a gate without a disk.
+    fn open_gate(
+        &self,
+        incarnation: u64,
+        plan: &Plan,
+        bug: &mut dyn PlantedBug,
+    ) -> Result<OpenedGate, String> {
+        let mut options = GateOptions::new(self.me, incarnation);
+        options.consents = plan.consents(self.me);
+        if let Some(failing) = plan.failing_commands {
+            options.retry_after = failing.retry_after;
+        }
+        let has_files = self.role.learns() && self.release >= FrameworkVersion::V4;
+        let disk = if has_files { bug.disk(self.me, &self.disk).for_replica() } else { None };
+        OpenedGate::open(disk, options).map_err(|error| error.to_string())
+    }
+
+    /// Starts the node from its disk. Its replica has not replayed the log yet.
     ///
     /// # Errors
     /// If the log or the snapshots cannot be recovered.
@@ -157,13 +172,6 @@ impl Host {
         let now = self.clock.time_at(now);
         let stored = (log, snapshots, &recovered);
         let mut running = Running::new(self, stored, plan, seed, now, bug)?;
-        // With failing commands, the replay passes the gate and can end the process.
-        if plan.failing_commands.is_none() {
-            running.apply_log(bug).map_err(|error| error.to_string())?;
-        }
-        if running.learner.is_some() {
-            running.forks.on_restored(running.replica.lineage(), running.replica.date());
-        }
         if let Some(eviction) = &mut running.eviction {
             recovered = eviction.with_values(recovered).map_err(|error| error.to_string())?;
         }
@@ -203,25 +211,24 @@ pub struct Running {
     learner: Option<Learner>,
     election: Election,
     snapshot_sync: Option<SnapshotSync>,
-    /// The replicated state machine.
-    pub replica: Replica<Services>,
-    /// The latest events of the state machine.
-    pub recent_events: EventBuffer,
-    /// Whether the state machine is busy. New tasks for it then wait.
+    /// Its replica. That of a witness gets no values.
+    pub applier: Applier,
+    /// What the applier has sent.
+    pub(super) outputs: VecDeque<ReplicaOutput>,
+    /// Whether the replica still replays the log.
+    pub(super) is_starting: bool,
+    /// The number of its program, which determines the commands at which it fails.
+    pub(super) program: u64,
+    /// Whether the state machine is busy. Its inputs then wait.
     pub busy: bool,
     /// How often it has been busy.
     pub(super) slow_calls: u64,
-    /// The waiting tasks.
-    pub(super) queued_tasks: Vec<StateMachineTask>,
-    /// `None` for a witness, and in runs without failing commands.
-    pub(super) gated: Option<GatedTasks>,
-    /// The results of the slots that were applied at the start.
-    pub(super) applied_at_start: Vec<(Value, AppliedSlot)>,
+    /// The inputs that wait for it, and their size.
+    pub(super) mailbox: Vec<ApplyInput>,
+    pub(super) mailbox_bytes: usize,
     /// Its duties beside the protocol.
     pub upkeep: Upkeep,
     pub(super) upkeep_driver: UpkeepDriver,
-    /// The slots that the upkeep does not know yet.
-    pub(super) unreported: AppliedSlots,
     /// Keeps the replica from replacing its history.
     pub forks: ForkCheck,
     /// False with version 1 of the framework.
@@ -236,17 +243,16 @@ pub struct Running {
     pub(super) service_timers: ServiceTimers,
     /// The tickets of commands with a key that are on their way to the proposer.
     pub undelivered_keys: BTreeSet<u64>,
-    /// The values that are in no snapshot yet.
-    pub snapshot_schedule: SnapshotSchedule,
+    /// The drops that the applier has reported for the replay of snapshots.
+    pub(super) drops_for_snapshots: Vec<CommandPlace>,
     /// The snapshot in progress.
     pub(super) due_snapshot: Option<DueSnapshot>,
     /// Its snapshots.
     pub snapshots: Snapshots,
     /// The snapshot of the last fetched chunk.
     pub fetching: Option<Slot>,
-    /// Fetched states that wait until the learner continues from them, by the first slot that they
-    /// do not cover.
-    pub restored: BTreeMap<Slot, Replica<Services>>,
+    /// The last fetched state from which the learner has continued.
+    pub(super) learner_restored: Option<Slot>,
     log: Log,
     /// `None` if the node serves no trimmed slots.
     pub(super) chosen_reader: Option<ChosenReader>,
@@ -258,6 +264,8 @@ pub struct Running {
     pub full: bool,
     /// The last value of `full` that was reported to the upkeep.
     pub reported_full: bool,
+    /// The size of the queued and current writes.
+    pub(super) unwritten_bytes: usize,
     queue: VecDeque<Persist>,
     writing: Vec<Persist>,
     timers: [Timer; 5],
@@ -283,7 +291,7 @@ impl Running {
         let initial = || Configurations::genesis(genesis.clone());
         let mut newest = snapshots.newest().map_err(|error| error.to_string())?;
         newest.iter_mut().for_each(|state| bug.snapshot(me, state));
-        let replica = Replica::from_snapshot(newest.as_deref(), initial())
+        let replica = Replica::<Services>::from_snapshot(newest.as_deref(), initial())
             .map_err(|error| error.to_string())?;
         if host.role.learns() {
             snapshots.reaches(recovered.trimmed).map_err(|error| error.to_string())?;
@@ -292,8 +300,18 @@ impl Running {
         let options = settings.learner;
         let mut learner =
             host.role.learns().then(|| Learner::recover(me, options, restored, recovered));
-        let eviction = NodeEviction::start(&log, recovered, learner.as_mut())
-            .map_err(|error| error.to_string())?;
+        let snapshot_schedule = SnapshotSchedule::new(settings.snapshots.every_bytes, 0)
+            .with_small_state(plan.direct_snapshots.then_some(u64::MAX));
+        let events = EventBufferOptions { events_max: EVENTS_MAX, ..EventBufferOptions::default() };
+        let gate = host.open_gate(incarnation, plan, bug)?;
+        let mut applier = Applier::new(Box::new(replica), gate, snapshot_schedule, events, &log)
+            .map_err(|error| format!("{error:?}"))?;
+        let forks = ForkCheck::new(me, &host.forks);
+        if let Some(learner) = &mut learner {
+            applier.learn(learner, recovered, &forks).map_err(|error| error.to_string())?;
+        }
+        let replica = typed(applier.replica());
+        let eviction = NodeEviction::of(&log);
         let memory_bytes = eviction.as_ref().map(|eviction| eviction.log.memory_bytes());
         let membership_status = learner.as_ref().map(Learner::membership_status);
         let configurations =
@@ -307,11 +325,6 @@ impl Running {
         });
         let learner = learner.map(|learner| roles.learner(learner, chosen_reader.is_some()));
         let election = roles.election(settings.election, host.service_version, seed, now);
-        let snapshot_schedule = SnapshotSchedule::new(settings.snapshots.every_bytes, 0)
-            .with_small_state(plan.direct_snapshots.then_some(u64::MAX));
-        let event_options =
-            EventBufferOptions { events_max: EVENTS_MAX, ..EventBufferOptions::default() };
-        let recent_events = EventBuffer::new(event_options, replica.next());
         let stored_lease = if bug.uses_stored_lease() { host.stored_lease } else { None };
         let acceptor = || roles.acceptor(settings.acceptor.clone(), recovered, stored_lease, now);
         let proposer = || roles.proposer(settings.proposer.clone());
@@ -328,7 +341,7 @@ impl Running {
             host.upkeep_options(incarnation, plan),
             members.unwrap_or(MembershipStatus { configurations, settled: true }),
             divergence,
-            hosted.learns.then(|| ReplicaSummary::of(&replica)),
+            hosted.learns.then(|| ReplicaSummary::of(replica)),
         );
         Ok(Running {
             me,
@@ -340,13 +353,15 @@ impl Running {
             membership_status,
             learner,
             election,
-            replica,
-            recent_events,
-            snapshot_schedule,
+            applier,
+            outputs: VecDeque::new(),
+            is_starting: true,
+            program: 0,
+            drops_for_snapshots: Vec::new(),
             due_snapshot: None,
             snapshots,
             fetching: None,
-            restored: BTreeMap::new(),
+            learner_restored: None,
             log,
             chosen_reader,
             eviction,
@@ -355,13 +370,11 @@ impl Running {
             reported_full: false,
             busy: false,
             slow_calls: 0,
-            queued_tasks: Vec::new(),
-            gated: None,
-            applied_at_start: Vec::new(),
+            mailbox: Vec::new(),
+            mailbox_bytes: 0,
             upkeep,
             upkeep_driver: UpkeepDriver::default(),
-            unreported: AppliedSlots::default(),
-            forks: ForkCheck::new(me, &host.forks),
+            forks,
             has_extensions: host.release > FrameworkVersion::V1,
             dates: Dates::default(),
             date_lag: DateLag::default(),
@@ -370,74 +383,24 @@ impl Running {
             requested_lease: genesis.lease,
             service_timers: ServiceTimers::default(),
             undelivered_keys: BTreeSet::new(),
+            unwritten_bytes: 0,
             queue: VecDeque::new(),
             writing: Vec::new(),
             timers: Default::default(),
         })
     }
 
-    /// A further reader of its log; `None` if the node evicts nothing.
-    pub(super) fn evicted_log(&self) -> Option<EvictedLog> {
-        evicted_log(&self.log)
+    /// Its replica.
+    pub fn replica(&self) -> &Replica<Services> {
+        typed(self.applier.replica())
     }
 
-    /// The chosen slots that the snapshot of a starting node lacks.
-    pub(super) fn unapplied(&self) -> Vec<(Slot, Value)> {
-        let Some(learner) = &self.learner else { return Vec::new() };
-        let from_disk = self.eviction.iter().flat_map(|eviction| &eviction.unapplied);
-        learner
-            .chosen(self.replica.next())
-            .chain(from_disk.map(|(slot, value)| (*slot, value)))
-            .take_while(|(slot, _)| self.forks.replays(*slot))
-            .map(|(slot, value)| (slot, value.clone()))
-            .collect()
+    pub(super) fn replica_mut(&mut self) -> &mut Replica<Services> {
+        typed_mut(self.applier.parts().replica)
     }
 
-    fn apply_log(&mut self, bug: &mut dyn PlantedBug) -> Result<(), Undecodable> {
-        for (slot, value) in self.unapplied() {
-            let applied = self.apply(slot, &value, bug)?;
-            self.applied_at_start.push((value, applied));
-        }
-        Ok(())
-    }
-
-    pub(super) fn apply(
-        &mut self,
-        slot: Slot,
-        value: &Value,
-        bug: &mut dyn PlantedBug,
-    ) -> Result<AppliedSlot, Undecodable> {
-        let before = point_of(&self.replica);
-        bug.live_replica(self.me, &mut self.replica);
-        let result = bug.apply(self.me, &mut self.replica, slot, value)?;
-        Ok(self.record_applied(before, slot, value, result, bug))
-    }
-
-    /// Passes a completed slot to the other parts of the node.
-    pub(super) fn record_applied(
-        &mut self,
-        before: Point,
-        slot: Slot,
-        value: &Value,
-        result: Applied,
-        bug: &mut dyn PlantedBug,
-    ) -> AppliedSlot {
-        self.forks.on_applied(self.replica.lineage(), self.replica.date());
-        self.unreported.add(slot, value, self.replica.log_digest());
-        self.recent_events.add(slot, &result.events);
-        self.snapshot_schedule.add(slot, value, self.replica.configurations());
-        bug.align(&mut self.snapshot_schedule, self.replica.log_bytes());
-        if let Some(eviction) = &self.eviction {
-            bug.evict(&eviction.log, &mut self.snapshot_schedule, slot);
-        }
-        AppliedSlot {
-            slot,
-            result,
-            states: (before, point_of(&self.replica)),
-            time: self.replica.time(),
-            date: self.replica.date(),
-            replayed: self.replica.replayed().to_vec(),
-        }
+    pub(super) fn snapshot_schedule(&mut self) -> &mut SnapshotSchedule {
+        self.applier.parts().snapshot_schedule
     }
 
     /// Takes the due snapshot and stores it. If there is no space, the snapshot stays due.
@@ -449,27 +412,29 @@ impl Running {
         genesis: Configurations,
         bug: &mut dyn PlantedBug,
     ) -> Result<Option<EncodedState>, String> {
-        let Some(DueSnapshot { values, state }) = self.due_snapshot.take() else { return Ok(None) };
+        let Some(DueSnapshot { values, drops, state }) = self.due_snapshot.take() else {
+            return Ok(None);
+        };
         let newest = self.snapshots.stored().last().map(|newest| newest.end);
         let state = match state {
             // Meanwhile, a newer snapshot was fetched from a peer.
             Some(state) if newest >= Some(state.end) => {
-                self.snapshot_schedule.on_stored(0);
+                self.snapshot_schedule().on_stored(0);
                 return Ok(None);
             }
             Some(state) => state,
-            None => self.rebuild(genesis, &values, bug)?,
+            None => self.rebuild(genesis, &values, &drops, bug)?,
         };
         match self.snapshots.save(state.end, &state.bytes) {
             Err(error) if error.is_no_space() => {
-                self.due_snapshot = Some(DueSnapshot { values, state: None });
+                self.due_snapshot = Some(DueSnapshot { values, drops, state: None });
                 return Ok(None);
             }
             saved => saved.map_err(|error| error.to_string())?,
         }
         // Excluded: an interval between snapshots that grows with the state. Snapshots stay
         // frequent, and the checker knows their slots.
-        self.snapshot_schedule.on_stored(0);
+        self.snapshot_schedule().on_stored(0);
         Ok(Some(state))
     }
 
@@ -478,12 +443,13 @@ impl Running {
         &mut self,
         genesis: Configurations,
         values: &[(Slot, Value)],
+        drops: &[CommandPlace],
         bug: &mut dyn PlantedBug,
     ) -> Result<EncodedState, String> {
         let previous = self.snapshots.newest().map_err(|error| error.to_string())?;
         let mut replica = Replica::from_snapshot(previous.as_deref(), genesis)
             .map_err(|error| error.to_string())?;
-        plan_drops(&mut replica, drop_history(&self.replica).places().iter().copied());
+        plan_drops(&mut replica, drops.iter().copied());
         let next = replica.next();
         let values = match (&mut self.eviction, values.last()) {
             (Some(eviction), Some((last, _))) => &eviction
@@ -531,7 +497,7 @@ impl Running {
         self.timers[kind as usize].deadline = role.next_deadline();
     }
 
-    /// The same for an extended input. Returns whether the deadline of the role has changed.
+    /// Passes an extended input to a role. Returns whether the deadline of the role has changed.
     pub fn handle_extended(
         &mut self,
         kind: RoleKind,
@@ -614,6 +580,7 @@ impl Running {
         if self.full {
             persist.records.retain(Record::needs_sync);
         }
+        self.unwritten_bytes += queued_size(&persist.records, &persist.then);
         self.queue.push_back(persist);
         self.writing.is_empty() && self.start_write()
     }
@@ -647,6 +614,8 @@ impl Running {
             released => drop(released?),
         }
         self.full = self.log.space() == DiskSpace::Full;
+        let size = |persist: &Persist| queued_size(&persist.records, &persist.then);
+        self.unwritten_bytes -= self.writing.iter().map(size).sum::<usize>();
         let written = std::mem::take(&mut self.writing).into_iter();
         let then = written.flat_map(|persist| persist.then).collect();
         let synced = records.iter().any(Record::needs_sync);

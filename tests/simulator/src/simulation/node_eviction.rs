@@ -5,7 +5,7 @@ use std::ops::Range;
 use paxos_actors::internal::{EvictedLog, evicted_log};
 use paxos_actors::log::{DiskError, Log};
 use paxos_core::internal::{LoggedPage, VoteFetch, is_evicted};
-use paxos_core::{Learner, Recovered, Slot, Value};
+use paxos_core::{Recovered, Slot, Value};
 
 #[derive(Debug)]
 pub(super) struct NodeEviction {
@@ -13,29 +13,12 @@ pub(super) struct NodeEviction {
     /// The promises that wait for the next write, and for the current one.
     pub(super) queued: Vec<VoteFetch>,
     pub(super) syncing: Vec<VoteFetch>,
-    /// The values after the snapshot, if the node has started without them.
-    pub(super) unapplied: Vec<(Slot, Value)>,
 }
 
 impl NodeEviction {
     /// `None` if the node evicts nothing.
-    pub(super) fn start(
-        log: &Log,
-        recovered: &Recovered,
-        learner: Option<&mut Learner>,
-    ) -> Result<Option<Self>, DiskError> {
-        let Some(mut log) = evicted_log(log) else { return Ok(None) };
-        let mut unapplied = Vec::new();
-        if let Some(learner) = learner
-            && is_evicted(recovered)
-        {
-            while let page = log.advance(learner)?
-                && !page.is_empty()
-            {
-                unapplied.extend(page);
-            }
-        }
-        Ok(Some(NodeEviction { log, queued: Vec::new(), syncing: Vec::new(), unapplied }))
+    pub(super) fn of(log: &Log) -> Option<Self> {
+        Some(NodeEviction { log: evicted_log(log)?, queued: Vec::new(), syncing: Vec::new() })
     }
 
     /// For the checkers: the recovered state with all values that the reader finds.

@@ -156,7 +156,7 @@ impl World<'_> {
     /// The replicas that still serve have one history, and the others can be backed up.
     fn check_forks(&mut self) -> Result<(), String> {
         let replicas = self.running.iter().filter(|(_, running)| running.hosted.learns);
-        let state = |(node, running): (&NodeId, &Running)| (*node, point_of(&running.replica));
+        let state = |(node, running): (&NodeId, &Running)| (*node, point_of(running.replica()));
         let (stopped, serving): (Vec<_>, Vec<_>) =
             replicas.map(state).partition(|(node, _)| self.running[node].forks.has_stopped(*node));
         for (one, own) in &serving {
@@ -178,7 +178,7 @@ impl World<'_> {
         self.situations.record(Situation::NodeStopsAtFork);
         self.counts.stopped_at_forks += 1;
         if let Some(running) = self.running.get_mut(&node) {
-            running.snapshot_schedule.request();
+            running.snapshot_schedule().request();
         }
         self.snapshot_if_due(node)?;
         let is_saved = |world: &Self| {

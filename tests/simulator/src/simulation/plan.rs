@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use paxos_actors::internal::QueueLimits;
 use paxos_core::{
     AcceptorOptions, ElectionOptions, ElectionPolicy, FrameworkVersion, LearnerOptions, Member,
     MemberRole, Membership, NodeId, ProposerOptions, Quorums, Random, SessionLimits,
@@ -87,6 +88,8 @@ pub struct Plan {
     pub retains_for_state: Option<u64>,
     /// The bytes of values that a role keeps in memory; `None`: all.
     pub log_memory_bytes: Option<usize>,
+    /// The sizes beyond which a node drops messages.
+    pub queue_limits: QueueLimits,
     /// Whether a node with a lost or damaged disk rejoins.
     pub rejoins: bool,
     /// If set, programs fail at some commands, and each replica has a gate.
@@ -273,6 +276,7 @@ impl Plan {
             adaptation: Adaptation { seed: third.draw(), ..Adaptation::default() },
             retains_for_state: None,
             log_memory_bytes: None,
+            queue_limits: QueueLimits::DEFAULT,
             late_faults: LateFaults::default(),
             has_planned_steps: false,
             rejoins: false,

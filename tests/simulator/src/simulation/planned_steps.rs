@@ -208,7 +208,7 @@ impl World<'_> {
 
     fn applied_by_a_leader(&self) -> Slot {
         let leaders = self.running.values().filter(|running| running.leads_under().is_some());
-        leaders.map(|running| running.replica.next()).max().unwrap_or_default()
+        leaders.map(|running| running.replica().next()).max().unwrap_or_default()
     }
 
     fn require<T>(&mut self, lack: &str, find: impl Fn(&Self) -> Option<T>) -> Result<T, String> {

@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use chat::cursor::RoomUpdate;
 use parking_lot::Mutex;
-use paxos_actors::internal::{EvictedLog, StoredGate};
+use paxos_actors::internal::{Applier, EvictedLog};
 use paxos_actors::log::{Disk, DiskError, MemoryDisk};
-use paxos_core::internal::{GateDecision, VoteFetch};
+use paxos_core::internal::VoteFetch;
 use paxos_core::upkeep::{Readings, UpkeepEffect, UpkeepInput, UpkeepStatus};
 use paxos_core::{
     Acceptor, Applied, Effect, Election, Envelope, EventBuffer, ExtendedEffect, ExtendedInput,
@@ -91,29 +91,24 @@ pub trait PlantedBug {
         replica.apply(slot, value)
     }
 
-    /// Asks the gate of a node whether its replica may run the next slot.
-    fn admit(
+    /// Can change the gate or the schedule before an applier tries the first value that waits.
+    fn before_step(&mut self, _: NodeId, _: &mut Applier) -> Result<(), DiskError> {
+        Ok(())
+    }
+
+    /// Can change the schedule that has just received a slot, before the store reads it.
+    fn on_scheduled(
         &mut self,
-        _: NodeId,
-        stored: &mut StoredGate,
-        replica: &Replica<Services>,
-    ) -> Result<GateDecision, DiskError> {
-        stored.admit(replica.next(), replica.framework_version(), replica.configurations())
+        _: &mut SnapshotSchedule,
+        _: &Replica<Services>,
+        _: Slot,
+        _: &Value,
+    ) {
     }
 
-    /// Notes that a replica has completed a slot.
-    fn complete(&mut self, stored: &mut StoredGate, slot: Slot) -> Result<(), DiskError> {
-        stored.update(|gate| gate.on_completed(slot))
-    }
-
-    /// Tells the snapshot schedule the size of the log after a slot.
-    fn align(&mut self, schedule: &mut SnapshotSchedule, log_bytes: Option<u64>) {
-        schedule.align(log_bytes);
-    }
-
-    /// Removes the values from a schedule that the log has. `slot` was just added.
-    fn evict(&mut self, log: &EvictedLog, schedule: &mut SnapshotSchedule, _slot: Slot) {
-        log.evict_from(schedule);
+    /// Can change the gate or the schedule after that step, before the node reveals its result.
+    fn after_step(&mut self, _: &mut Applier) -> Result<(), DiskError> {
+        Ok(())
     }
 
     /// Reads a page of a promise from the log.

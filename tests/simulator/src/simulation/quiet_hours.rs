@@ -104,7 +104,7 @@ impl World<'_> {
         let is_idle = |running: &Running| {
             let has_timer = self.plan.service_timers
                 && running.ballot().is_some()
-                && running.replica.machine().next_deadline().is_some();
+                && running.replica().machine().next_deadline().is_some();
             // Excluded: a command with a key that is on its way to a proposer during the jump. A
             // copy that arrives after the hour of its key counts as a new request.
             !has_timer && running.undelivered_keys.is_empty()

@@ -130,9 +130,9 @@ impl World<'_> {
     fn switched_leaders(&self) -> Vec<(NodeId, Configurations)> {
         let leaders = self.running.iter().filter(|(_, running)| {
             running.leads_under().is_some()
-                && running.replica.framework_version() >= FrameworkVersion::V3
+                && running.replica().framework_version() >= FrameworkVersion::V3
         });
-        leaders.map(|(node, running)| (*node, running.replica.configurations().clone())).collect()
+        leaders.map(|(node, running)| (*node, running.replica().configurations().clone())).collect()
     }
 
     fn start_life(&mut self, node: NodeId, known: &Configurations) -> Result<(), String> {

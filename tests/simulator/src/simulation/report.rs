@@ -10,10 +10,10 @@ use serde::{Deserialize, Serialize};
 
 use super::adaptation::AdaptationCounts;
 use super::failing_commands::DropCounts;
-use super::gates::GatedTasks;
 use super::node::{Host, Running};
 use super::plan::{FaultCounts, SnapshotSettings};
 use super::planted_bug::Comparison;
+use super::queues::QueueCounts;
 use super::situations::Situation;
 use super::world::World;
 use crate::checkers::counter_history;
@@ -104,6 +104,8 @@ pub struct Counts {
     pub adaptation: AdaptationCounts,
     /// Failing commands and their verdicts.
     pub drops: DropCounts,
+    /// What overloaded nodes have dropped.
+    pub queues: QueueCounts,
 }
 
 impl World<'_> {
@@ -152,7 +154,7 @@ impl World<'_> {
             && self.followers_are_done()
             && next_slots.all(|next| Some(next) == first)
             && self.running.values().all(|running| !running.busy)
-            && self.running.values().flat_map(|running| &running.gated).all(GatedTasks::is_idle)
+            && self.running.values().all(|running| running.applier.is_idle())
             && !self.defects.awaits_correction()
             && (!self.plan.service_timers || self.running.values().all(is_idle))
     }
@@ -162,7 +164,7 @@ impl World<'_> {
         let node = |(node, running): (&NodeId, &Running)| {
             let status = running.status();
             let leader = status.leader.map_or("none".to_owned(), |ballot| ballot.to_string());
-            let due = running.replica.next_deadline().map(|due| format!(", due at {due}"));
+            let due = running.replica().next_deadline().map(|due| format!(", due at {due}"));
             format!("{node} at {}, leader {leader}{}", status.next, due.unwrap_or_default())
         };
         let nodes: Vec<_> = self.running.iter().map(node).collect();
@@ -180,7 +182,7 @@ impl World<'_> {
             memory::log(*node, running.untrimmed_values(), every_bytes, keep)?;
         }
         let learners = self.running.values().filter(|running| running.next().is_some());
-        let mut states = learners.map(|running| running.replica.snapshot());
+        let mut states = learners.map(|running| running.replica().snapshot());
         let first = states.next();
         let compares = self.bug.comparison() != Comparison::ByNodes;
         if compares && !states.all(|state| Some(state) == first) {
@@ -238,7 +240,7 @@ const DUE_WITHIN: Duration = Duration::from_secs(3600);
 
 /// Whether no timer of the state machine is due within [`DUE_WITHIN`].
 fn is_idle(running: &Running) -> bool {
-    let soon = running.replica.time().after(DUE_WITHIN);
+    let soon = running.replica().time().after(DUE_WITHIN);
     // Excluded: timers that are due later. The run would not end in time.
-    running.replica.next_deadline().is_none_or(|due| due > soon)
+    running.replica().next_deadline().is_none_or(|due| due > soon)
 }

@@ -2,8 +2,10 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
+use paxos_actors::messages::{ApplyInput, QueryRequest};
 use paxos_core::internal::drop_status;
-use paxos_core::{Envelope, Message, NodeId, Proposal, ReadLevel, Slot, StateMachine};
+use paxos_core::{Envelope, Message, NodeId, Proposal, ReadLevel, Rejection, Slot, Time};
 
 use super::client::{Client, ClientOperation, KEY_ONE_IN};
 use super::events::Event;
@@ -64,8 +66,10 @@ impl World<'_> {
         }
         *self.confirmed_reads.entry(node).or_default() += 1;
         let reader = self.reader(node);
-        self.waiting_reads.entry((reader, next)).or_default().push(ticket);
-        self.answer_reads(reader)
+        // The query of `Services` has no bytes, and the client decides how long it waits.
+        let query =
+            QueryRequest { ticket, next, until: Time(u64::MAX), queries: vec![Bytes::new()] };
+        self.send_to_state_machine(reader, ApplyInput::Query(query))
     }
 
     /// Chooses the node that answers a read which this leader has confirmed. With follower reads,
@@ -108,27 +112,24 @@ impl World<'_> {
         self.schedule(pause, Event::StartOperation(id));
     }
 
-    pub(super) fn answer_reads(&mut self, node: NodeId) -> Result<(), String> {
-        let Some(running) = self.running.get(&node).filter(|running| !running.busy) else {
+    /// A replica has answered a query. Its client may have moved on to another attempt.
+    pub(super) fn answer_read(
+        &mut self,
+        ticket: u64,
+        answers: &[Result<Bytes, Rejection>],
+    ) -> Result<(), String> {
+        let (id, _) = Client::parse_ticket(ticket);
+        let client = &self.clients[id];
+        let operation = client.pending.map(|pending| pending.operation);
+        if client.ticket() != ticket || !matches!(operation, Some(ClientOperation::Read(_))) {
             return Ok(());
-        };
-        let next = running.replica.next();
-        let value = running.replica.machine().query(());
-        let first = (node, Slot(0));
-        let last = (node, next);
-        let ready: Vec<_> = self.waiting_reads.range(first..=last).map(|(key, _)| *key).collect();
-        for key in ready {
-            for ticket in self.waiting_reads.remove(&key).unwrap_or_default() {
-                let (id, _) = Client::parse_ticket(ticket);
-                let client = &self.clients[id];
-                let operation = client.pending.map(|pending| pending.operation);
-                let is_read = matches!(operation, Some(ClientOperation::Read(_)));
-                if client.ticket() == ticket && is_read {
-                    self.answer(id, value)?;
-                }
-            }
         }
-        Ok(())
+        if let [Ok(answer)] = answers
+            && let Ok(value) = postcard::from_bytes(answer)
+        {
+            return self.answer(id, value);
+        }
+        Err(format!("answers: client {id} was answered {answers:?}"))
     }
 
     /// Sends the current operation of a client to its node.

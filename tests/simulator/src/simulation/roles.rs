@@ -3,6 +3,7 @@
 use std::hash::Hash;
 use std::time::Duration;
 
+use paxos_actors::internal::Admission;
 use paxos_core::upkeep::UpkeepInput;
 use paxos_core::{
     Effect, ElectionMessage, Envelope, ExtendedEffect, ExtendedInput, Input, Life, LocalMessage,
@@ -12,21 +13,21 @@ use paxos_core::{
 use super::events::Event;
 use super::full_disks::SPACE_RETRY;
 use super::node::{ROLE_KINDS, Running};
-use super::state_machine::StateMachineTask;
 use super::world::World;
 use crate::checkers::memory;
 use crate::checkers::{durability, promises, window};
 
 impl World<'_> {
     pub(super) fn deliver(&mut self, envelope: Envelope, incarnation: u64) -> Result<(), String> {
-        let Some(running) = self.running.get_mut(&envelope.to) else {
+        let admission = self.admission_at_receiver(&envelope);
+        let Some((running, admission)) = self.running.get_mut(&envelope.to).zip(admission) else {
             self.report_closed_port(&envelope);
             return Ok(());
         };
         if envelope.from == envelope.to && running.incarnation() != incarnation {
             return Ok(());
         }
-        if !is_admitted(running, envelope.from, &envelope.message) {
+        if admission == Admission::Forked {
             return Ok(());
         }
         running.service_timers.on_delivery(&envelope.message);
@@ -48,16 +49,28 @@ impl World<'_> {
         if self.is_from_removed_node(&envelope) {
             return Ok(());
         }
-        let full = self.has_no_space_for(&envelope);
         let Envelope { from, to, message } = envelope;
         let [others @ .., last] = receivers(&message) else { return Ok(()) };
-        // If the disk is full, the acceptor, which is first, does not receive the message.
-        let others = if full { &[] } else { others };
         for kind in others {
-            self.deliver_to_role((from, to), *kind, message.clone())?;
+            self.deliver_if_admitted(admission, (from, to), *kind, message.clone())?;
         }
-        self.deliver_to_role((from, to), *last, message)?;
+        self.deliver_if_admitted(admission, (from, to), *last, message)?;
         self.block_roles(to, self.plan.handling);
+        Ok(())
+    }
+
+    fn deliver_if_admitted(
+        &mut self,
+        admission: Admission,
+        link: (NodeId, NodeId),
+        kind: RoleKind,
+        message: Message,
+    ) -> Result<(), String> {
+        if admission.reaches(kind) {
+            return self.deliver_to_role(link, kind, message);
+        }
+        self.counts.queues.to_acceptors += u64::from(kind == RoleKind::Acceptor);
+        self.counts.queues.to_learners += u64::from(kind == RoleKind::Learner);
         Ok(())
     }
 
@@ -195,16 +208,19 @@ impl World<'_> {
                     self.replication.applies(node, slot, &value)?;
                 }
                 if let Some(running) = self.running.get(&node) {
-                    self.situations.on_apply(&running.replica, slot, &value);
+                    self.situations.on_apply(running.replica(), slot, &value);
                 }
-                self.submit_task(node, StateMachineTask::Apply(slot, value))
+                if self.plan.failing_commands.is_some() {
+                    self.check_verdict(slot, &value)?;
+                }
+                self.submit_effect(node, Effect::Apply { slot, value })
             }
             Effect::Restore { next } => {
                 self.trace(node, || format!("restores the snapshot of every slot below {next}"));
                 if self.has_all_votes() {
                     self.replication.restored(node, next)?;
                 }
-                self.submit_task(node, StateMachineTask::Restore(next))
+                self.submit_effect(node, Effect::Restore { next })
             }
             Effect::ReadChunk { to, snapshot, offset, bytes } => {
                 self.read_chunk(node, to, (snapshot, offset), bytes)
@@ -223,8 +239,7 @@ impl World<'_> {
     }
 
     pub(super) fn send(&mut self, envelope: Envelope) -> Result<(), String> {
-        let sender = self.running.get(&envelope.from);
-        if sender.is_some_and(|sender| !is_admitted(sender, envelope.to, &envelope.message)) {
+        if let Some(Admission::Forked | Admission::Withheld) = self.admission_at_sender(&envelope) {
             return Ok(());
         }
         if let Some(host) = self.hosts.get(&envelope.from) {
@@ -357,9 +372,4 @@ impl World<'_> {
         }
         self.report_logged(node)
     }
-}
-
-/// Whether a node exchanges this message with a peer, or with itself.
-fn is_admitted(node: &Running, peer: NodeId, message: &Message) -> bool {
-    node.forks.admit_messages(peer) || matches!(message, Message::Local(_))
 }

@@ -82,9 +82,9 @@ impl World<'_> {
         let running = self.running.get_mut(&node).filter(|_| self.plan.service_timers)?;
         running.service_timers.ticks = running.has_extensions && !running.full;
         if running.service_timers.ticks {
-            self.bug.report_deadline_or_tick(&mut running.replica)
+            self.bug.report_deadline_or_tick(running.replica_mut())
         } else {
-            running.replica.report_deadline()
+            running.replica_mut().report_deadline()
         }
     }
 
@@ -92,8 +92,8 @@ impl World<'_> {
     fn idle_leader(&self, node: NodeId, now: Time) -> Option<IdleLeader> {
         let running = self.running.get(&node).filter(|running| running.service_timers.ticks)?;
         let ServiceTimers { in_transit, paused_until, .. } = running.service_timers;
-        let deadline = running.replica.machine().next_deadline()?;
-        let next = running.replica.next();
+        let deadline = running.replica().machine().next_deadline()?;
+        let next = running.replica().next();
         let moment = self.timeline.last();
         let (last_slot, ballot) = moment.last_batch;
         // Its own batch under the newest membership proves that it has all promises that it needs.

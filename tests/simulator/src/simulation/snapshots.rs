@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use paxos_actors::log::ChunkResult;
+use paxos_core::internal::CommandPlace;
 use paxos_core::upkeep::UpkeepInput;
 use paxos_core::{
     Envelope, LocalMessage, Manifest, Message, NodeId, Replica, Slot, SnapshotMessage, StateDigest,
@@ -23,6 +24,8 @@ use crate::checkers::ancestry::Point;
 pub(super) struct DueSnapshot {
     /// The values since the previous snapshot.
     pub(super) values: Vec<(Slot, Value)>,
+    /// The drops that the applier had reported when it sent these values.
+    pub(super) drops: Vec<CommandPlace>,
     /// The state after them, if it was encoded directly.
     pub(super) state: Option<EncodedState>,
 }
@@ -48,24 +51,33 @@ impl EncodedState {
 }
 
 impl World<'_> {
-    /// Schedules a snapshot if one is due. It takes up to four times as long as a sync.
+    /// Lets the replica of a node begin a snapshot, if one is due.
     pub(super) fn snapshot_if_due(&mut self, node: NodeId) -> Result<(), String> {
+        self.call_applier(node, |applier, host| applier.save_if_due(host))?;
+        self.perform_outputs(node)
+    }
+
+    /// A snapshot takes up to four times as long as a sync.
+    pub(super) fn schedule_snapshot(
+        &mut self,
+        node: NodeId,
+        values: Vec<(Slot, Value)>,
+        state: Option<EncodedState>,
+    ) -> Result<(), String> {
         let is_checked = self.bug.comparison() != Comparison::ByNodes && self.has_all_votes();
         let Some(running) = self.running.get_mut(&node) else { return Ok(()) };
-        let Some(values) = running.snapshot_schedule.due() else { return Ok(()) };
         let mut is_current = true;
         if let Some(((first, _), (last, _))) = values.first().zip(values.last()) {
             if is_checked {
                 let interval = self.plan.settings.snapshots.every_bytes;
                 self.timeline.check_snapshot(*first, *last, interval)?;
             }
-            is_current = last.next() == running.replica.next();
+            is_current = last.next() == running.replica().next();
         }
-        let turn = running.upkeep.status().turn;
-        let is_direct = is_current && running.snapshot_schedule.encodes_live_state(turn);
+        let is_direct = state.is_some();
         self.counts.direct_snapshots += u64::from(is_direct);
-        let state = is_direct.then(|| EncodedState::of(&running.replica));
-        running.due_snapshot = Some(DueSnapshot { values, state });
+        let drops = running.drops_for_snapshots.clone();
+        running.due_snapshot = Some(DueSnapshot { values, drops, state });
         let incarnation = running.incarnation();
         let delay = self.random_duration(self.plan.sync * 4);
         self.schedule(delay, Event::Snapshot(node, incarnation));
@@ -82,7 +94,7 @@ impl World<'_> {
         }
         let index = self.random.below(replicas.len() as u64) as usize;
         let (&node, running) = replicas.swap_remove(index);
-        running.snapshot_schedule.request();
+        running.snapshot_schedule().request();
         self.snapshot_if_due(node).map(|()| true)
     }
 
@@ -115,7 +127,7 @@ impl World<'_> {
         self.snapshots.stored(node, newest.0);
         let Some(running) = self.running.get(&node) else { return Ok(()) };
         if self.plan.late_faults.rolls_back_disks {
-            self.ancestry.stored(node, point_of(&running.replica), newest)?;
+            self.ancestry.stored(node, point_of(running.replica()), newest)?;
         }
         let snapshots = running.snapshots.stored().to_vec();
         self.send_local(node, LocalMessage::SnapshotsStored { snapshots });
@@ -174,7 +186,7 @@ impl World<'_> {
         self.trace(node, || format!("has fetched a snapshot of every slot below {end}"));
         let Some(running) = self.running.get_mut(&node) else { return Ok(()) };
         self.bug.snapshot(node, &mut state);
-        let replica = Replica::restore(&state)
+        let replica = Replica::<Services>::restore(&state)
             .map_err(|error| format!("snapshots: {node} fetched an invalid snapshot: {error}"))?;
         if !running.forks.admit_snapshot(replica.lineage()) {
             self.situations.record(Situation::ForkedSnapshotIsRefused);
@@ -191,33 +203,25 @@ impl World<'_> {
         }
         let restored = replica.restored();
         let point = point_of(&replica);
-        running.restored.insert(restored.next, replica);
+        running.applier.add_fetched(Box::new(replica));
         self.report_snapshots(node, point)?;
         self.send_local(node, LocalMessage::Restored(restored));
         Ok(())
     }
 
-    /// Continues the state machine from a fetched snapshot.
-    pub(super) fn restore(&mut self, node: NodeId, next: Slot) -> Result<(), String> {
-        let Some(running) = self.running.get_mut(&node) else { return Ok(()) };
-        let Some(replica) = running.restored.remove(&next) else {
-            return Err(format!("snapshots: {node} has no snapshot of every slot below {next}"));
-        };
-        running.restored = running.restored.split_off(&next);
+    /// A fetched snapshot of every slot below `next` has replaced the state `before`.
+    pub(super) fn on_restored(
+        &mut self,
+        node: NodeId,
+        before: Point,
+        next: Slot,
+    ) -> Result<(), String> {
+        let running = &self.running[&node];
         if self.plan.late_faults.rolls_back_disks {
-            self.ancestry.restored(node, point_of(&running.replica), point_of(&replica))?;
+            self.ancestry.restored(node, before, point_of(running.replica()))?;
         }
-        running.forks.on_restored(replica.lineage(), replica.date());
-        running.unreported.restored(replica.log_digest());
-        running.recent_events.restored(next);
-        running.replica = replica;
         self.restored += 1;
-        running.snapshot_schedule.restored();
-        self.pass_state_to_gate(node)?;
-        self.report_applied_soon(node);
-        self.compare_live_state(node)?;
-        self.report_deadline(node);
-        self.answer_reads(node)?;
-        Ok(())
+        self.counts.drops.passed_states += u64::from(running.learner_restored != Some(next));
+        self.compare_live_state(node)
     }
 }

@@ -1,43 +1,47 @@
-//! The state machine of a simulated node. It has its own thread: while it is busy, chosen values
-//! wait, and the roles continue.
+//! Drives the production [`Applier`] of each replica, as the apply actor does. The state machine
+//! has its own thread: while it is busy, its inputs wait, and the roles continue.
 
 use std::time::Duration;
 
-use paxos_core::{Applied, NodeId, Outcome, Rejection, Slot, Time, Value};
+use paxos_actors::internal::{Applier, ApplyOutput, ApplyStep, ApplyTimer};
+use paxos_actors::messages::ApplyInput;
+use paxos_core::internal::{DropGate, DropMessage, DropOutput};
+use paxos_core::upkeep::UpkeepInput;
+use paxos_core::{Effect, NodeId};
 
-use super::client::Client;
+use super::apply_host::ReplicaOutput;
 use super::events::Event;
-use super::planted_bug::Comparison;
+use super::old_disks::point_of;
 use super::world::World;
-use crate::checkers::ancestry::Point;
-use crate::checkers::drops::is_dropped;
 
-/// The states of the replicas are compared once per this number of slots.
-const COMPARE_STATES_EVERY: u64 = 16;
+const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A task of the state machine.
-#[derive(Debug)]
-pub(super) enum StateMachineTask {
-    /// Apply the value of a slot.
-    Apply(Slot, Value),
-    /// Continue from the snapshot that covers every slot below this one.
-    Restore(Slot),
-}
-
-/// The result of a slot on one replica.
-#[derive(Debug)]
-pub(super) struct AppliedSlot {
-    pub(super) slot: Slot,
-    pub(super) result: Applied,
-    /// The states before and after the slot.
-    pub(super) states: (Point, Point),
-    pub(super) time: Time,
-    pub(super) date: Option<Duration>,
-    /// The indexes of the outcomes that are stored replies to an idempotency key.
-    pub(super) replayed: Vec<usize>,
+/// A timer of the state machine of one process.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum ReplicaTimer {
+    Applier(ApplyTimer),
+    Maintain,
 }
 
 impl World<'_> {
+    /// Replays the log of a starting replica. The process may end in that.
+    pub(super) fn replay_log(&mut self, node: NodeId) -> Result<(), String> {
+        self.run_steps(node)?;
+        let Some(running) = self.running.get_mut(&node) else { return Ok(()) };
+        running.is_starting = false;
+        if !running.hosted.learns {
+            return Ok(());
+        }
+        // The upkeep of a simulated node is older than the replay, so it needs these hashes.
+        self.call_applier(node, |applier, host| {
+            applier.report_applied(host);
+            applier.connect(host);
+            Ok(())
+        })?;
+        self.schedule_replica_timer(MAINTENANCE_INTERVAL, node, ReplicaTimer::Maintain);
+        self.end_input(node)
+    }
+
     /// Simulates a slow command or query in the state machine of a node. Returns false if the node
     /// does not run, has no state machine, or is already busy.
     pub(super) fn block_state_machine(&mut self, node: NodeId, duration: Duration) -> bool {
@@ -45,7 +49,7 @@ impl World<'_> {
         self.block_state_machine_for(node, duration)
     }
 
-    /// The same for exactly this time.
+    /// Blocks the state machine of a node for exactly this time. Returns false if it cannot.
     pub(super) fn block_state_machine_for(&mut self, node: NodeId, duration: Duration) -> bool {
         let running = self.running.get_mut(&node);
         let Some(running) = running.filter(|running| running.next().is_some() && !running.busy)
@@ -69,172 +73,193 @@ impl World<'_> {
             return Ok(());
         };
         running.busy = false;
-        for task in std::mem::take(&mut running.queued_tasks) {
-            self.run_task(node, task)?;
-        }
-        self.answer_reads(node)
+        running.mailbox_bytes = 0;
+        let mut inputs = std::mem::take(&mut running.mailbox).into_iter();
+        inputs.try_for_each(|input| self.handle_input(node, input))
     }
 
-    /// Passes a task to the state machine, or queues it while the state machine is busy.
-    pub(super) fn submit_task(
-        &mut self,
-        node: NodeId,
-        task: StateMachineTask,
-    ) -> Result<(), String> {
+    /// Passes an effect of the learner to the state machine.
+    pub(super) fn submit_effect(&mut self, node: NodeId, effect: Effect) -> Result<(), String> {
         // A process can fail at a command before or after its log has the slot as chosen.
         if self.plan.failing_commands.is_some() && self.defects.random.below(3) == 0 {
             let delay = self.defects.random.duration_below(self.plan.sync * 2);
             self.block_state_machine_for(node, delay);
         }
+        self.send_to_state_machine(node, ApplyInput::Effects(vec![effect]))
+    }
+
+    /// Handles an input now, or queues it while the state machine is busy.
+    pub(super) fn send_to_state_machine(
+        &mut self,
+        node: NodeId,
+        input: ApplyInput,
+    ) -> Result<(), String> {
         match self.running.get_mut(&node) {
             Some(running) if running.busy => {
-                running.queued_tasks.push(task);
+                running.mailbox_bytes += input.size();
+                running.mailbox.push(input);
                 Ok(())
             }
-            _ => self.run_task(node, task),
+            _ => self.handle_input(node, input),
         }
     }
 
-    /// Passes a slot that a node has applied to the checkers.
-    pub(super) fn check_applied(
+    /// A replica misses the message if it is busy, or its mailbox is full.
+    pub(super) fn deliver_to_gate(
         &mut self,
-        node: NodeId,
-        value: &Value,
-        applied: &AppliedSlot,
+        from: NodeId,
+        to: NodeId,
+        message: DropMessage,
     ) -> Result<(), String> {
-        let AppliedSlot { slot, result: Applied { outcomes, events, .. }, replayed, .. } = applied;
-        if self.plan.late_faults.rolls_back_disks {
-            self.ancestry.applied(node, value, applied.states.0, applied.states.1);
-        }
-        if !self.has_all_votes() {
+        let is_mailbox_full = self.healed.is_none()
+            && self.plan.failing_commands.is_some_and(|plan| plan.has_full_mailboxes)
+            && self.defects.random.below(20) > 0;
+        let running = &self.running[&to];
+        if is_mailbox_full || running.busy || !running.hosted.learns {
             return Ok(());
         }
-        if *slot == self.timeline.next() {
-            self.count_lease_change(value);
-            self.timeline.extend(value, self.agreement.memberships());
-            self.timeline.announcements().check()?;
-            // Excluded: the pace of time with drift, jumps or stopped clocks. The check has no
-            // tolerance.
-            if self.clocks_are_accurate() {
-                self.timeline.check_pace(self.real_time())?;
-            }
-            if let Value::Commands(batch) = value {
-                self.keys.applied(&batch.bytes, outcomes, replayed)?;
-            }
-        }
-        if self.plan.late_faults.strands_batches
-            && let Value::Commands(batch) = value
-        {
-            self.check_memos(node, *slot, &batch.bytes, outcomes)?;
-        }
-        if self.bug.comparison() != Comparison::ByNodes {
-            self.watches.applied(*slot, events)?;
-            self.compare_time(node, applied)?;
-            self.check_applied_date(node, value, applied)?;
-        }
-        self.check_service_slot(*slot, value, (outcomes, events))?;
-        self.check_lock_events(node, *slot, value, (outcomes, events))
+        self.trace(to, || format!("{from} sends {message:?}"));
+        self.call_applier(to, |applier, host| applier.on_drop_message(from, message, host))?;
+        self.resume(to)
     }
 
-    pub(super) fn compare_live_state(&mut self, node: NodeId) -> Result<(), String> {
-        let Some(running) = self.running.get(&node) else { return Ok(()) };
-        let state = running.replica.snapshot();
-        self.compare_state(node, running.replica.next(), &state)
-    }
-
-    /// Compares the state after every slot below `end` with those of other nodes.
-    pub(super) fn compare_state(
+    pub(super) fn on_replica_timer(
         &mut self,
         node: NodeId,
-        end: Slot,
-        state: &[u8],
+        timer: ReplicaTimer,
     ) -> Result<(), String> {
-        if self.bug.comparison() != Comparison::ByNodes && self.has_all_votes() {
-            self.replication.state(node, Slot(end.0 - 1), state)
-        } else {
-            Ok(())
+        match timer {
+            _ if self.running[&node].busy => {
+                self.schedule_replica_timer(DropGate::POLL_INTERVAL, node, timer);
+                Ok(())
+            }
+            ReplicaTimer::Applier(timer) => {
+                self.counts.drops.pages_from_disk += u64::from(timer == ApplyTimer::ReadPage);
+                match self.call_applier(node, |applier, host| applier.on_timer(timer, host))? {
+                    Some(true) => self.resume(node),
+                    _ => self.perform_outputs(node),
+                }
+            }
+            ReplicaTimer::Maintain => {
+                self.schedule_replica_timer(MAINTENANCE_INTERVAL, node, timer);
+                self.maintain_replica(node)
+            }
         }
     }
 
-    fn compare_time(&self, node: NodeId, applied: &AppliedSlot) -> Result<(), String> {
-        let AppliedSlot { slot, time, date, .. } = *applied;
-        let Some(expected) = self.timeline.after(slot) else {
-            return Err(format!("replication: {node} applies {slot} after a gap"));
-        };
-        if time != expected.time {
-            return Err(format!("time: {node} has {time} after {slot}, not {}", expected.time));
-        }
-        if date != expected.date {
-            return Err(format!("date: {node} has {date:?} after {slot}, not {:?}", expected.date));
+    /// Continues what has waited for disk space.
+    pub(super) fn maintain_replica(&mut self, node: NodeId) -> Result<(), String> {
+        self.call_applier(node, |applier, host| applier.maintain(host))?;
+        self.resume(node)
+    }
+
+    /// Handles what the applier of a node has sent.
+    pub(super) fn perform_outputs(&mut self, node: NodeId) -> Result<(), String> {
+        while let Some(running) = self.running.get_mut(&node)
+            && let Some(output) = running.outputs.pop_front()
+        {
+            let output = match output {
+                ReplicaOutput::Applier(output) => output,
+                ReplicaOutput::Snapshot(values, state) => {
+                    self.schedule_snapshot(node, values, state)?;
+                    continue;
+                }
+            };
+            match output {
+                ApplyOutput::Upkeep(input) => {
+                    if let UpkeepInput::Drops(DropOutput::Status(status)) = &input {
+                        self.trace(node, || format!("reports the wait {:?}", status.wait));
+                    }
+                    self.send_to_upkeep(node, input);
+                }
+                ApplyOutput::Drops(places) => running.drops_for_snapshots = places,
+                ApplyOutput::Answering(_) => {}
+                ApplyOutput::Answers { ticket, answers, .. } => {
+                    self.answer_read(ticket, &answers)?
+                }
+                ApplyOutput::Timer(timer, delay) => {
+                    self.schedule_replica_timer(delay, node, ReplicaTimer::Applier(timer));
+                }
+            }
         }
         Ok(())
     }
 
-    fn run_task(&mut self, node: NodeId, task: StateMachineTask) -> Result<(), String> {
-        if self.plan.failing_commands.is_some() {
-            self.hold_task(node, task)?;
-            return self.run_held_tasks(node);
-        }
-        match task {
-            StateMachineTask::Apply(slot, value) => self.apply(node, slot, &value),
-            StateMachineTask::Restore(next) => self.restore(node, next),
+    fn handle_input(&mut self, node: NodeId, input: ApplyInput) -> Result<(), String> {
+        match input {
+            ApplyInput::Effects(effects) => {
+                self.run_steps(node)?;
+                for effect in effects {
+                    if let (Effect::Restore { next }, Some(running)) =
+                        (&effect, self.running.get_mut(&node))
+                    {
+                        running.learner_restored = Some(*next);
+                    }
+                    self.call_applier(node, |applier, host| applier.push(effect, host))?;
+                    self.run_steps(node)?;
+                }
+                self.end_input(node)
+            }
+            ApplyInput::Query(request) => {
+                self.call_applier(node, |applier, host| applier.query_anonymously(request, host))?;
+                self.perform_outputs(node)
+            }
+            other => unreachable!("no simulated node sends {other:?}"),
         }
     }
 
-    fn apply(&mut self, node: NodeId, slot: Slot, value: &Value) -> Result<(), String> {
-        let Some(running) = self.running.get_mut(&node) else { return Ok(()) };
-        if !running.forks.admit_value(value) {
-            return self.store_forks(node);
+    /// Tries the values that have waited.
+    fn resume(&mut self, node: NodeId) -> Result<(), String> {
+        match self.running.get(&node) {
+            Some(running) if !running.applier.held().is_empty() => {
+                self.handle_input(node, ApplyInput::Effects(Vec::new()))
+            }
+            _ => self.perform_outputs(node),
         }
-        let applied = running.apply(slot, value, self.bug).map_err(|error| error.to_string())?;
-        self.reveal(node, value, applied)
     }
 
-    /// Shows a completed slot to the checkers, the roles and the clients.
-    pub(super) fn reveal(
-        &mut self,
-        node: NodeId,
-        value: &Value,
-        applied: AppliedSlot,
-    ) -> Result<(), String> {
-        let running = &self.running[&node];
-        let slot = applied.slot;
-        let framework = running.replica.framework_version();
-        let lifetime = running.replica.key_limits().lifetime;
-        self.report_applied_soon(node);
-        self.check_applied(node, value, &applied)?;
-        if slot.0.is_multiple_of(COMPARE_STATES_EVERY) {
-            self.compare_live_state(node)?;
+    /// Runs steps until the replica waits, or its process ends. The checkers see each one.
+    fn run_steps(&mut self, node: NodeId) -> Result<(), String> {
+        while let Some(running) = self.running.get(&node)
+            && !running.applier.held().is_empty()
+        {
+            let before = point_of(running.replica());
+            let is_starting = running.is_starting;
+            let reads_page = is_starting && running.applier.held().needs_page();
+            self.counts.drops.pages_from_disk += u64::from(reads_page);
+            let take_step = if is_starting { Applier::replay } else { Applier::step };
+            let stepped = self.call_applier(node, |applier, host| {
+                host.bug.before_step(node, applier)?;
+                let step = take_step(applier, host)?;
+                host.bug.after_step(applier)?;
+                Ok((step, std::mem::take(&mut host.commands)))
+            })?;
+            match stepped {
+                None | Some((ApplyStep::Waits, _)) => break,
+                Some((ApplyStep::Completed { slot, value, applied }, commands)) => {
+                    self.on_completed(node, before, slot, &value, applied, &commands)?;
+                }
+                Some((ApplyStep::Restored(next), _)) => self.on_restored(node, before, next)?,
+                Some((ApplyStep::Discarded, _)) => self.store_forks(node)?,
+            }
+            self.perform_outputs(node)?;
         }
-        self.check_framework(slot, framework)?;
-        // Nothing is known about expiries before the switch.
-        let is_after_switch = slot <= self.frameworks.switch.plus(self.plan.membership.alpha);
-        let may_have_expired = is_after_switch || applied.time >= Time(0).after(lifetime);
-        self.snapshot_if_due(node)?;
-        let delay = self.bug.blocks_roles_for(slot);
-        self.block_roles(node, delay);
+        Ok(())
+    }
+
+    fn end_input(&mut self, node: NodeId) -> Result<(), String> {
+        self.call_applier(node, |applier, host| {
+            applier.settle(host);
+            applier.save_if_due(host)?;
+            applier.continue_waiting(host)
+        })?;
         self.report_deadline(node);
-        self.answer_reads(node)?;
-        let Applied { origin, outcomes, .. } = applied.result;
-        let (Some(origin), [outcome, ..]) = (origin, outcomes.as_slice()) else { return Ok(()) };
-        let (id, _) = Client::parse_ticket(origin.number);
-        let client = self.clients.get(id);
-        if origin.node != node || client.is_none_or(|client| client.ticket() != origin.number) {
-            return Ok(());
+        self.perform_outputs(node)
+    }
+
+    fn schedule_replica_timer(&mut self, delay: Duration, node: NodeId, timer: ReplicaTimer) {
+        if let Some(running) = self.running.get(&node) {
+            self.schedule(delay, Event::Replica(node, running.incarnation(), timer));
         }
-        if may_have_expired && outcomes.contains(&Outcome::Rejected(Rejection::Overtaken)) {
-            self.on_refusal(node, origin.number);
-            return Ok(());
-        }
-        if outcomes.len() > 1 || is_dropped(outcome) {
-            return self.answer_batch(id, &outcomes);
-        }
-        let value = match outcome {
-            Outcome::Opened(session) => session.0,
-            Outcome::Replied(reply) => postcard::from_bytes(reply)
-                .map_err(|error| format!("answers: invalid reply: {error}"))?,
-            other => return Err(format!("answers: client {id} was answered {other:?}")),
-        };
-        self.answer(id, value)
     }
 }

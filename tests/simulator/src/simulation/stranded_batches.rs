@@ -90,15 +90,10 @@ impl World<'_> {
     pub(super) fn check_memos(
         &self,
         node: NodeId,
-        slot: Slot,
         batch: &[u8],
         outcomes: &[Outcome],
     ) -> Result<(), String> {
         let Some(running) = self.running.get(&node) else { return Ok(()) };
-        // Excluded: a replica that has applied further slots. Its keys may have expired.
-        if running.replica.next().0 != slot.0 + 1 {
-            return Ok(());
-        }
         let Some(commands) = Commands::<&[u8]>::decode(batch) else { return Ok(()) };
         for (entry, outcome) in commands.entries.iter().zip(outcomes) {
             if let Operation::RunOnce { key, .. } = &entry.operation
@@ -106,7 +101,8 @@ impl World<'_> {
                 && matches!(outcome, Outcome::Replied(_))
             {
                 let key = IdempotencyKey::new(key.text(), b"");
-                let stored = running.replica.query_for(IDENTITY, self.now, &ReadMemo::lookup(&key));
+                let stored =
+                    running.replica().query_for(IDENTITY, self.now, &ReadMemo::lookup(&key));
                 let read = ReadMemo::from_answer(&key, &stored.unwrap_or_default()).take(QUERY);
                 if read.as_ref().is_none_or(|read| read.answer[..] != [1]) {
                     return Err(format!("keys: {node:?} replays {read:?} for {key:?}"));
@@ -158,7 +154,7 @@ impl World<'_> {
     fn run_with_key(&mut self, key: &str) -> Result<(), String> {
         let Some(leader) = self.wait_for(STEP_MAX, Self::serving_leader)? else { return Ok(()) };
         let mut operations = vec![with_key(key)];
-        if self.running[&leader].replica.framework_version() >= FrameworkVersion::V4 {
+        if self.running[&leader].replica().framework_version() >= FrameworkVersion::V4 {
             operations.extend(attempts_of_route(key));
         }
         self.propose(leader, IDENTITY, operations)?;

@@ -6,7 +6,7 @@
 use std::hash::Hash;
 use std::time::Duration;
 
-use paxos_core::upkeep::{Readings, ReplicaSummary, UpkeepEffect, UpkeepInput};
+use paxos_core::upkeep::{Readings, UpkeepEffect, UpkeepInput};
 use paxos_core::{
     ElectionMessage, Envelope, ExtendedInput, ExtendedMessage, FrameworkVersion, Measurements,
     Message, NodeId, Time,
@@ -114,8 +114,11 @@ impl World<'_> {
             UpkeepEvent::Measure => self.measure_links(node),
             UpkeepEvent::ReportApplied => {
                 running.upkeep_driver.will_report = false;
-                let report = running.unreported.report(ReplicaSummary::of(&running.replica));
-                self.upkeep_input(node, UpkeepInput::Applied(report))
+                self.call_applier(node, |applier, host| {
+                    applier.report_applied(host);
+                    Ok(())
+                })?;
+                self.perform_outputs(node)
             }
             UpkeepEvent::StoreFormat(version) => {
                 self.hosts.entry(node).and_modify(|host| host.format = host.format.max(version));

@@ -131,7 +131,7 @@ impl World<'_> {
         let ServiceCheckers { commands, rooms, .. } = &self.service_checkers;
         if self.plan.service == Service::Chat {
             for running in self.running.values().filter(|running| running.next().is_some()) {
-                rooms.check_list(&running.replica.machine().rooms())?;
+                rooms.check_list(&running.replica().machine().rooms())?;
             }
         }
         let calls = self.clients.iter().flat_map(|client| client.logged_history.iter().copied());

@@ -108,7 +108,6 @@ pub(super) struct World<'a> {
     pub(super) partitions: BTreeMap<u64, CutLinks>,
     pub(super) clients: Vec<Client>,
     pub(super) replica_nodes: Vec<NodeId>,
-    pub(super) waiting_reads: BTreeMap<(NodeId, Slot), Vec<u64>>,
     pub(super) agreement: Agreement,
     /// Proposed memberships that may still be chosen, each with its base.
     pub(super) proposed: Vec<(Slot, Membership)>,
@@ -195,7 +194,6 @@ impl<'a> World<'a> {
             partitions: BTreeMap::new(),
             clients,
             replica_nodes: plan.replica_nodes(),
-            waiting_reads: BTreeMap::new(),
             agreement,
             proposed: Vec::new(),
             settled: Slot::FIRST,
@@ -355,7 +353,9 @@ impl<'a> World<'a> {
             Event::DeliverHeld(held) => held.node,
             Event::ReadVotes(node, ..) => *node,
             Event::Timer(node, _) | Event::Synced(node, _) | Event::Snapshot(node, _) => *node,
-            Event::Upkeep(node, ..) | Event::Gate(node, ..) | Event::LeaseStored(node, _) => *node,
+            Event::Upkeep(node, ..) | Event::Replica(node, ..) | Event::LeaseStored(node, _) => {
+                *node
+            }
             _ => return Some(event),
         };
         match self.hosts.get(&node) {
@@ -374,10 +374,10 @@ impl<'a> World<'a> {
             Event::Upkeep(node, incarnation, event) if self.runs(node, incarnation) => {
                 self.on_upkeep_event(node, *event)
             }
-            Event::Gate(node, incarnation, timer) if self.runs(node, incarnation) => {
-                self.on_gate_timer(node, timer)
+            Event::Replica(node, incarnation, timer) if self.runs(node, incarnation) => {
+                self.on_replica_timer(node, timer)
             }
-            Event::Upkeep(..) | Event::Gate(..) => Ok(()),
+            Event::Upkeep(..) | Event::Replica(..) => Ok(()),
             Event::Deploy => {
                 self.deploy();
                 Ok(())
