@@ -39,3 +39,12 @@ pub fn set_encoding_time(
 ) {
     clock.encoding_time = time;
 }
+
+/// For the time `lasts`, each group of slots or queries takes `call_time` on a node with this clock.
+pub fn slow_down_service(
+    clock: &crate::runtime::clock::RuntimeClock,
+    call_time: std::time::Duration,
+    lasts: std::time::Duration,
+) {
+    clock.slow_down(call_time, lasts);
+}

@@ -1,7 +1,7 @@
 //! The clock of a node.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime};
 
 use paxos_core::Time;
@@ -61,6 +61,13 @@ impl Clock {
             Clock::Runtime(clock) => clock.encoding_time,
         }
     }
+
+    /// The virtual time that a call into the service takes if it begins now.
+    pub(crate) fn call_time(&self) -> Option<Duration> {
+        let Clock::Runtime(clock) = self else { return None };
+        let SlowCalls { call_time, until } = (*clock.slow_calls.lock().ok()?)?;
+        (Instant::now() < until).then_some(call_time)
+    }
 }
 
 /// A clock that follows the runtime's clock at its own rate, and can jump ahead. Clones share the
@@ -74,6 +81,14 @@ pub struct RuntimeClock {
     /// The end of the node's pause, in microseconds of the runtime since `since`.
     paused_until: Arc<AtomicU64>,
     pub(crate) encoding_time: Duration,
+    slow_calls: Arc<Mutex<Option<SlowCalls>>>,
+}
+
+/// Each call into the service that begins before `until` takes `call_time`.
+#[derive(Clone, Copy, Debug)]
+struct SlowCalls {
+    call_time: Duration,
+    until: Instant,
 }
 
 impl RuntimeClock {
@@ -87,6 +102,7 @@ impl RuntimeClock {
             ahead,
             paused_until,
             encoding_time: Duration::ZERO,
+            slow_calls: Arc::default(),
         }
     }
 
@@ -94,6 +110,12 @@ impl RuntimeClock {
     pub fn pause(&self, lasts: Duration) {
         let until = self.since.elapsed() + lasts;
         self.paused_until.fetch_max(until.as_micros() as u64, Ordering::Relaxed);
+    }
+
+    pub(crate) fn slow_down(&self, call_time: Duration, lasts: Duration) {
+        if let Ok(mut slow_calls) = self.slow_calls.lock() {
+            *slow_calls = Some(SlowCalls { call_time, until: Instant::now() + lasts });
+        }
     }
 
     /// Ends the pause of the node.

@@ -18,6 +18,12 @@ const EXTRA_ROUND_TRIPS: u32 = 200;
 /// A flapping link fails for 0.5, 1 or 2 times the duration of an election, in milliseconds.
 const FLAPS: [u64; 3] = [125, 250, 500];
 
+/// A slow service needs up to this long for each call.
+const SLOW_CALL_MAX: Duration = Duration::from_millis(200);
+
+/// A blocked service needs up to this long, which is often enough for its node to notice.
+const BLOCK_MAX: Duration = Duration::from_secs(12);
+
 /// Injects the faults of a plan.
 pub struct FaultInjector<'a> {
     plan: &'a FaultPlan,
@@ -168,7 +174,13 @@ impl<'a> FaultInjector<'a> {
                 self.cluster.back_up(target)?;
                 false
             }
-            FaultKind::Freeze | FaultKind::SlowStateMachine | FaultKind::QuietHours => {
+            FaultKind::SlowStateMachine => {
+                let longest = if self.random.below(2) == 0 { SLOW_CALL_MAX } else { BLOCK_MAX };
+                let call_time = self.random.duration_below(longest);
+                let lasts = self.random_duration(self.plan.duration);
+                self.cluster.slow_down_service(target, call_time, lasts)
+            }
+            FaultKind::Freeze | FaultKind::QuietHours => {
                 unreachable!("no plan contains this kind")
             }
             FaultKind::ClockJump => {

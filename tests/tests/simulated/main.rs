@@ -29,6 +29,7 @@ mod scenarios;
 mod service_commands;
 mod simulation;
 mod slow_disks;
+mod slow_services;
 mod slow_snapshots;
 #[path = "../../../paxos-core/tests/support/values.rs"]
 mod values;

@@ -287,9 +287,6 @@ impl Plan {
             // Excluded: a clock that stops with its node. QUIC, the log and the gateway use the
             // clock of the runtime, which all nodes share.
             FaultKind::Freeze,
-            // Excluded: a slow state machine. A call into the service takes no virtual time, and
-            // would otherwise block all nodes.
-            FaultKind::SlowStateMachine,
             // Excluded: quiet hours. The shared clock cannot skip an hour, and its heartbeats would
             // cost as much as hundreds of runs.
             FaultKind::QuietHours,

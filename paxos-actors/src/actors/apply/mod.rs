@@ -6,7 +6,7 @@ mod host;
 
 use std::time::Duration;
 
-use actix::{Actor, ActorContext, AsyncContext, Context, Handler, WrapFuture};
+use actix::{Actor, ActorContext, ActorFutureExt, AsyncContext, Context, Handler, WrapFuture};
 use paxos_core::encoding::marks;
 use paxos_core::{
     Applied, Effect, Envelope, FrameworkVersion, LocalMessage, Outcome, Slot, SnapshotSchedule,
@@ -115,6 +115,22 @@ impl ApplyActor {
             }
             self.spend_encoding_time(context);
         }
+    }
+
+    /// Runs the work for a message that calls the service. In virtual time such a call returns at
+    /// once, so the actor first pauses for its duration. The pause counts as a call in progress.
+    fn call_service(
+        &mut self,
+        size: usize,
+        context: &mut Context<Self>,
+        work: impl FnOnce(&mut Self, &mut Context<Self>) -> Result<(), ApplyError> + 'static,
+    ) {
+        let Some(call_time) = self.router.clock.call_time() else {
+            return self.on_message(size, context, work);
+        };
+        self.router.upkeep.begin_step();
+        let pause = tokio::time::sleep(call_time).into_actor(self);
+        context.wait(pause.map(move |(), actor, context| actor.on_message(size, context, work)));
     }
 
     /// In virtual time, an encoding returns at once. The actor then pauses for its duration.
@@ -365,10 +381,14 @@ impl Handler<ApplyInput> for ApplyActor {
     type Result = ();
 
     fn handle(&mut self, input: ApplyInput, context: &mut Context<Self>) {
-        if matches!(input, ApplyInput::Shutdown) {
-            return self.shut_down(context);
+        let size = input.size();
+        match input {
+            ApplyInput::Shutdown => self.shut_down(context),
+            ApplyInput::Effects(_) | ApplyInput::Query(_) => {
+                self.call_service(size, context, |actor, context| actor.on_input(input, context));
+            }
+            _ => self.on_message(size, context, |actor, context| actor.on_input(input, context)),
         }
-        self.on_message(input.size(), context, |actor, context| actor.on_input(input, context));
     }
 }
 
@@ -376,7 +396,7 @@ impl Handler<QueryGroup> for ApplyActor {
     type Result = ();
 
     fn handle(&mut self, queries: QueryGroup, context: &mut Context<Self>) {
-        self.on_message(queries.size(), context, |actor, _| {
+        self.call_service(queries.size(), context, |actor, _| {
             actor.applier.query(queries, &mut actor.node)
         });
     }

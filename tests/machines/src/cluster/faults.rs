@@ -94,6 +94,16 @@ impl VirtualCluster {
         }
     }
 
+    /// For the time `lasts`, each group of slots or queries takes `call_time` on a node. Returns
+    /// false if the node does not run.
+    pub fn slow_down_service(&self, node: NodeId, call_time: Duration, lasts: Duration) -> bool {
+        let Some(machine) = self.nodes.get(&node).filter(|_| self.runs(node)) else { return false };
+        let text = || format!("-- its service needs {call_time:?} for each call, for {lasts:?}");
+        self.trace.action(&node.to_string(), &("service", call_time, lasts), text);
+        paxos_actors::internal::slow_down_service(&machine.clock, call_time, lasts);
+        true
+    }
+
     /// Fills the disk of a node, or frees its space. Returns whether this changed anything.
     pub fn fill_disk(&mut self, node: NodeId, full: bool) -> bool {
         let Some(machine) = self.nodes.get(&node).filter(|machine| !machine.damaged) else {
