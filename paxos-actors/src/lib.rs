@@ -94,7 +94,9 @@ mod shortage;
 pub use database::{DiskStateMachine, OnDisk, ServiceRefusal};
 pub use node::bootstrap::init;
 pub use node::{Node, NodeBuilder, NodeConfig, NodeHandle, NodeOf};
-pub use paxos_core::{Access, AccessContext, Context, Encoding, NodeId, StateMachine, Time};
+pub use paxos_core::{
+    Access, AccessContext, Context, Encoding, NodeId, StateMachine, Time, forward_state_machine,
+};
 pub use paxos_net::{Client, ClientOf};
 
 /// What a service needs besides [`StateMachine`] and [`Context`].

@@ -86,6 +86,7 @@ mod compat;
 mod drops;
 pub mod encoding;
 pub mod extension;
+mod forwarding;
 #[doc(hidden)]
 pub mod internal;
 pub mod protocol;

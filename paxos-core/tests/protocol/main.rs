@@ -9,6 +9,7 @@ mod drops;
 mod durability;
 mod exports;
 mod followers;
+mod forwarding;
 mod golden;
 mod granted_leases;
 mod hooks;
