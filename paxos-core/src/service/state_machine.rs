@@ -27,6 +27,36 @@ use crate::service::default_methods;
 /// 100 ms or longer, with the name of the command or query. Split up long queries, or send them to
 /// a read replica.
 ///
+/// # Items by purpose
+///
+/// A service needs only the first group. Every other item has a default.
+///
+/// - **Required:** [`apply`](Self::apply) runs a [`Command`](Self::Command) and returns a
+///   [`Reply`](Self::Reply). [`query`](Self::query) returns the [`Answer`](Self::Answer) to a
+///   [`Query`](Self::Query).
+/// - **Name and encoding:** choose [`NAME`](Self::NAME) and [`ENCODING`](Self::ENCODING) before a
+///   cluster stores real data.
+/// - **Callers and access:** [`allows`](Self::allows) decides what a caller may do.
+///   [`query_for`](Self::query_for) answers by the caller, and [`query_at`](Self::query_at) by the
+///   time.
+/// - **Timers and other hooks:** [`next_deadline`](Self::next_deadline),
+///   [`on_timer`](Self::on_timer), [`on_session_end`](Self::on_session_end) and
+///   [`on_leader_change`](Self::on_leader_change) let the state change without a command.
+/// - **Snapshots and backups:** [`snapshot`](Self::snapshot), [`restore`](Self::restore) and
+///   [`STREAMS_SNAPSHOTS`](Self::STREAMS_SNAPSHOTS) control how the state is stored.
+///   [`on_restore`](Self::on_restore) prepares a backup for a new cluster.
+/// - **Versions of the service:** [`VERSION`](Self::VERSION),
+///   [`introduced_in`](Self::introduced_in), [`on_upgrade`](Self::on_upgrade) and
+///   [`with_newest`](Self::with_newest) let a running cluster [change](#changing-a-service).
+/// - **Items for older releases**, which a new service does not need: [`migrate`](Self::migrate),
+///   [`due`](Self::due), [`wake`](Self::wake), [`ended`](Self::ended), [`led`](Self::led),
+///   [`HAS_SHORT_CALLS`](Self::HAS_SHORT_CALLS) and [`is_short_query`](Self::is_short_query).
+///
+/// The trait also has hidden items for the framework. A service that wraps another one forwards
+/// those and the others with [`forward_state_machine!`](crate::forward_state_machine).
+///
+/// # The order of calls
+///
 /// A node applies a batch in this order:
 ///
 /// 1. The timestamp of the batch advances replicated time.
@@ -57,6 +87,8 @@ use crate::service::default_methods;
 /// 6. Restart one node after the other with the new program. Going back is possible until the last
 ///    node has changed. Then the leader raises the version of the cluster, and old programs are
 ///    refused.
+///
+/// # Example
 ///
 /// ```
 /// use paxos_core::{Context, StateMachine, Time};
@@ -114,29 +146,7 @@ use crate::service::default_methods;
     note = "for a state in memory, implement `StateMachine`"
 )]
 pub trait StateMachine: Default + Serialize + DeserializeOwned + Send + 'static {
-    /// The name of the service, for example `counter`. A cluster runs one service, and refuses the
-    /// nodes and clients of any other. Default: `service`, which does not distinguish two services.
-    const NAME: &'static str = "service";
-
-    /// The version of the service, from 1. A program with a higher version also does what all lower
-    /// versions do; see [*Changing a service*](#changing-a-service).
-    const VERSION: u32 = 1;
-
-    /// How the state, commands, replies, queries, answers and events are encoded. Prefer
-    /// [`Encoding::SelfDescribing`], which supports every form of serde. An existing cluster
-    /// switches to it with a higher [`VERSION`](Self::VERSION). Default: [`Encoding::Compact`].
-    const ENCODING: Encoding = Encoding::Compact;
-
-    /// Whether nodes try to stream the default snapshot, which saves memory. For that they call
-    /// `snapshot` and `restore` with the default state, and decode from a stream, where
-    /// `<&str>::deserialize` fails. After an error or a panic they use whole snapshots.
-    /// The check for a stuck timer also needs this setting.
-    ///
-    /// Default: true, except with `panic = "abort"`, where a panic would end every node.
-    const STREAMS_SNAPSHOTS: bool = cfg!(panic = "unwind");
-
-    /// Has no effect. Every call runs on the thread of the state machine.
-    const HAS_SHORT_CALLS: bool = false;
+    // Required items
 
     /// Changes the state.
     type Command: Serialize + DeserializeOwned + Send + 'static;
@@ -147,38 +157,24 @@ pub trait StateMachine: Default + Serialize + DeserializeOwned + Send + 'static 
     /// The answer to a query.
     type Answer: Serialize + DeserializeOwned + Send + 'static;
 
-    /// The first version that has this command. Default: 1.
-    fn introduced_in(command: &Self::Command) -> u32 {
-        let _ = command;
-        1
-    }
-
-    /// Has no effect. A node never calls it.
-    fn is_short_query(query: &Self::Query) -> bool {
-        let _ = query;
-        true
-    }
-
     /// Runs a command.
     fn apply(&mut self, context: &mut Context<'_>, command: Self::Command) -> Self::Reply;
 
     /// Answers a query.
     fn query(&self, query: Self::Query) -> Self::Answer;
 
-    /// Answers a query that shows a time, such as the rest of a lease. `now` is the replicated time
-    /// of the last batch, plus the time that has passed since on this node. It is an estimate for
-    /// display: only `apply` may decide by time. Default: calls [`query`](Self::query).
-    fn query_at(&self, now: Time, query: Self::Query) -> Self::Answer {
-        let _ = now;
-        self.query(query)
-    }
+    // Name and encoding
 
-    /// Answers a query whose answer depends on the caller, such as a list of its own items.
-    /// Default: calls [`query_at`](Self::query_at).
-    fn query_for(&self, caller: AccessContext<'_>, now: Time, query: Self::Query) -> Self::Answer {
-        let _ = caller;
-        self.query_at(now, query)
-    }
+    /// The name of the service, for example `counter`. A cluster runs one service, and refuses the
+    /// nodes and clients of any other. Default: `service`, which does not distinguish two services.
+    const NAME: &'static str = "service";
+
+    /// How the state, commands, replies, queries, answers and events are encoded. Prefer
+    /// [`Encoding::SelfDescribing`], which supports every form of serde. An existing cluster
+    /// switches to it with a higher [`VERSION`](Self::VERSION). Default: [`Encoding::Compact`].
+    const ENCODING: Encoding = Encoding::Compact;
+
+    // Callers and access
 
     /// The rule for access. It applies to every caller, also to admins. Default: allows all.
     ///
@@ -187,8 +183,8 @@ pub trait StateMachine: Default + Serialize + DeserializeOwned + Send + 'static 
     ///
     /// Like `apply`, it must be deterministic and quick, and must not panic. A new or changed rule
     /// needs a higher [`VERSION`](Self::VERSION), and must decide as before while
-    /// [`AccessContext::version`] is lower. A service that wraps another one must forward this
-    /// method and [`query_for`](Self::query_for).
+    /// [`AccessContext::version`] is lower. A wrapper that does not
+    /// [forward](crate::forward_state_machine) this method admits every caller.
     fn allows(
         &self,
         caller: AccessContext<'_>,
@@ -198,26 +194,22 @@ pub trait StateMachine: Default + Serialize + DeserializeOwned + Send + 'static 
         true
     }
 
-    /// Called once when a new cluster is created from a backup, before any node runs.
-    ///
-    /// The old cluster may have handed out further ids or tokens after the backup. Raise each such
-    /// counter to `first_number`, so that no number is used twice. It is the time of the restore in
-    /// microseconds since 1970, so it also rises with each restore of the same backup, and stays
-    /// below 2^53. Default: does nothing.
-    fn on_restore(&mut self, first_number: u64) {
-        let _ = first_number;
+    /// Answers a query whose answer depends on the caller, such as a list of its own items.
+    /// Default: calls [`query_at`](Self::query_at).
+    fn query_for(&self, caller: AccessContext<'_>, now: Time, query: Self::Query) -> Self::Answer {
+        let _ = caller;
+        self.query_at(now, query)
     }
 
-    /// Converts the state when the cluster rises to version `to` of the service. Every replica
-    /// calls it at the end of the last slot of the old version, so no command, query or snapshot
-    /// sees the new version without it. [`Context::version`] is `to` already.
-    ///
-    /// A cluster that skips versions calls it for each, in order. A new cluster begins in the
-    /// newest version without it, and [`Default`] must suit every version. The time and the date
-    /// are those of the last batch, which can be old. Default: does nothing.
-    fn on_upgrade(&mut self, context: &mut Context<'_>, to: u32) {
-        let _ = (context, to);
+    /// Answers a query that shows a time, such as the rest of a lease. `now` is the replicated time
+    /// of the last batch, plus the time that has passed since on this node. It is an estimate for
+    /// display: only `apply` may decide by time. Default: calls [`query`](Self::query).
+    fn query_at(&self, now: Time, query: Self::Query) -> Self::Answer {
+        let _ = now;
+        self.query(query)
     }
+
+    // Timers and other hooks
 
     /// The replicated time at which to call [`on_timer`](Self::on_timer). Default: never.
     #[allow(deprecated, reason = "a service may implement the old hook")]
@@ -253,47 +245,7 @@ pub trait StateMachine: Default + Serialize + DeserializeOwned + Send + 'static 
         self.led(context);
     }
 
-    /// The old name of [`next_deadline`](Self::next_deadline), whose default calls it.
-    #[deprecated(note = "use `next_deadline`")]
-    fn due(&self) -> Option<Time> {
-        None
-    }
-
-    /// The old name of [`on_timer`](Self::on_timer), whose default calls it.
-    #[deprecated(note = "use `on_timer`")]
-    fn wake(&mut self, context: &mut Context<'_>) {
-        let _ = context;
-    }
-
-    /// The old name of [`on_session_end`](Self::on_session_end), whose default calls it.
-    #[deprecated(note = "use `on_session_end`")]
-    fn ended(&mut self, context: &mut Context<'_>, session: SessionId) {
-        let _ = (context, session);
-    }
-
-    /// The old name of [`on_leader_change`](Self::on_leader_change), whose default calls it.
-    #[deprecated(note = "use `on_leader_change`")]
-    fn led(&mut self, context: &mut Context<'_>) {
-        let _ = context;
-    }
-
-    /// Converts bytes that release 24bdc03 stored into the form of version 1 of the service; `None`
-    /// if they cannot be decoded. Only a service whose types have changed since then needs this:
-    /// see [`migrated::convert`](crate::extension::migrated::convert). Default: keeps the bytes.
-    fn migrate(part: StoredPart, bytes: &[u8]) -> Option<Vec<u8>> {
-        let _ = part;
-        Some(bytes.to_vec())
-    }
-
-    /// Calls the visitor with the type that has the newest version of this service. Default: this
-    /// type.
-    ///
-    /// A library needs this if it has released a type and cannot change its commands. The newer
-    /// type encodes the state as this one does, and its commands begin with the same variants. A
-    /// node of this type then runs the newer one, but keeps its cluster at the present version.
-    fn with_newest<V: ServiceVisitor>(visitor: V) -> V::Output {
-        visitor.visit::<Self>()
-    }
+    // Snapshots and backups
 
     /// Encodes the whole state in the form of this version of the service. If a service
     /// implements this, equal states must give equal bytes, also in programs of different versions.
@@ -327,8 +279,159 @@ pub trait StateMachine: Default + Serialize + DeserializeOwned + Send + 'static 
         decoded.map_err(|error| RestoreError(error.to_string()))
     }
 
-    /// Whether `snapshot` and `restore` are known to do what their defaults do. A wrapper that only
-    /// forwards them can forward this too.
+    /// Whether nodes try to stream the default snapshot, which saves memory. For that they call
+    /// `snapshot` and `restore` with the default state, and decode from a stream, where
+    /// `<&str>::deserialize` fails. After an error or a panic they use whole snapshots.
+    /// The check for a stuck timer also needs this setting.
+    ///
+    /// Default: true, except with `panic = "abort"`, where a panic would end every node.
+    const STREAMS_SNAPSHOTS: bool = cfg!(panic = "unwind");
+
+    /// Called once when a new cluster is created from a backup, before any node runs.
+    ///
+    /// The old cluster may have handed out further ids or tokens after the backup. Raise each such
+    /// counter to `first_number`, so that no number is used twice. It is the time of the restore in
+    /// microseconds since 1970, so it also rises with each restore of the same backup, and stays
+    /// below 2^53. Default: does nothing.
+    fn on_restore(&mut self, first_number: u64) {
+        let _ = first_number;
+    }
+
+    // Versions of the service
+
+    /// The version of the service, from 1. A program with a higher version also does what all lower
+    /// versions do; see [*Changing a service*](#changing-a-service).
+    const VERSION: u32 = 1;
+
+    /// The first version that has this command. Default: 1.
+    fn introduced_in(command: &Self::Command) -> u32 {
+        let _ = command;
+        1
+    }
+
+    /// Converts the state when the cluster rises to version `to` of the service. Every replica
+    /// calls it at the end of the last slot of the old version, so no command, query or snapshot
+    /// sees the new version without it. [`Context::version`] is `to` already.
+    ///
+    /// A cluster that skips versions calls it for each, in order. A new cluster begins in the
+    /// newest version without it, and [`Default`] must suit every version. The time and the date
+    /// are those of the last batch, which can be old. Default: does nothing.
+    fn on_upgrade(&mut self, context: &mut Context<'_>, to: u32) {
+        let _ = (context, to);
+    }
+
+    /// Calls the visitor with the type that has the newest version of this service. Default: this
+    /// type.
+    ///
+    /// A library needs this if it has released a type and cannot change its commands. The newer
+    /// type encodes the state as this one does, and its commands begin with the same variants. A
+    /// node of this type then runs the newer one, but keeps its cluster at the present version.
+    fn with_newest<V: ServiceVisitor>(visitor: V) -> V::Output {
+        visitor.visit::<Self>()
+    }
+
+    // Items for older releases
+
+    /// Converts bytes that release 24bdc03 stored into the form of version 1 of the service; `None`
+    /// if they cannot be decoded. Only a service whose types have changed since then needs this:
+    /// see [`migrated::convert`](crate::extension::migrated::convert). Default: keeps the bytes.
+    fn migrate(part: StoredPart, bytes: &[u8]) -> Option<Vec<u8>> {
+        let _ = part;
+        Some(bytes.to_vec())
+    }
+
+    /// The old name of [`next_deadline`](Self::next_deadline), whose default calls it.
+    #[deprecated(note = "use `next_deadline`")]
+    fn due(&self) -> Option<Time> {
+        None
+    }
+
+    /// The old name of [`on_timer`](Self::on_timer), whose default calls it.
+    #[deprecated(note = "use `on_timer`")]
+    fn wake(&mut self, context: &mut Context<'_>) {
+        let _ = context;
+    }
+
+    /// The old name of [`on_session_end`](Self::on_session_end), whose default calls it.
+    #[deprecated(note = "use `on_session_end`")]
+    fn ended(&mut self, context: &mut Context<'_>, session: SessionId) {
+        let _ = (context, session);
+    }
+
+    /// The old name of [`on_leader_change`](Self::on_leader_change), whose default calls it.
+    #[deprecated(note = "use `on_leader_change`")]
+    fn led(&mut self, context: &mut Context<'_>) {
+        let _ = context;
+    }
+
+    /// Has no effect: every call runs on the thread of the state machine. It remains so that
+    /// services of release 0.3.0 compile.
+    const HAS_SHORT_CALLS: bool = false;
+
+    /// Has no effect: a node never calls it. It remains so that services of release 0.3.0 compile.
+    fn is_short_query(query: &Self::Query) -> bool {
+        let _ = query;
+        true
+    }
+
+    // Hidden items, which only the framework implements and calls
+
+    /// Runs a command. A replica calls this instead of `apply`, because a service with a database
+    /// may have no reply: `None` if it has refused the command, or if the database has failed.
+    /// After a failure, the driver must discard the replica, and all results of the slot.
+    #[doc(hidden)]
+    fn try_apply(
+        &mut self,
+        context: &mut Context<'_>,
+        command: Self::Command,
+    ) -> Option<Self::Reply> {
+        Some(self.apply(context, command))
+    }
+
+    /// Answers a query. A replica calls this instead of `query_for`, because a service with a
+    /// database may have no answer: `None` if it has refused the query, or if the database has
+    /// failed.
+    #[doc(hidden)]
+    fn try_query_for(
+        &self,
+        caller: AccessContext<'_>,
+        now: Time,
+        query: Self::Query,
+    ) -> Option<Self::Answer> {
+        Some(self.query_for(caller, now, query))
+    }
+
+    /// Answers a query without a caller; `None` if the service has refused it, or if its database
+    /// has failed. A replica calls `try_query_for` instead, which has the caller.
+    #[doc(hidden)]
+    fn try_query_at(&self, now: Time, query: Self::Query) -> Option<Self::Answer> {
+        Some(self.query_at(now, query))
+    }
+
+    /// Why the service has refused the last command or query, which returned `None`. Without a
+    /// reason, the replica reports a failure of the database to the client.
+    #[doc(hidden)]
+    fn take_refusal(&self) -> Option<String> {
+        None
+    }
+
+    /// Asks `allows` about a command. A node overrides this to record the index of the command, so
+    /// that it can name the command if the rule panics or its database fails.
+    #[doc(hidden)]
+    fn allows_command(&mut self, context: &Context<'_>, command: &Self::Command) -> bool {
+        self.allows(context.caller(), Access::Command(command))
+    }
+
+    /// The database of a service whose state is not in memory. Only `paxos_actors::OnDisk` has one.
+    /// A node needs it to open, commit and export the database.
+    #[doc(hidden)]
+    fn external_state(&mut self) -> Option<&mut dyn Any> {
+        None
+    }
+
+    /// Whether `snapshot` and `restore` are known to do what their defaults do. Only then may a
+    /// node skip them, and stream the state through serde. The default calls both with an empty
+    /// state to find out.
     #[doc(hidden)]
     fn has_default_snapshots() -> bool {
         if !Self::STREAMS_SNAPSHOTS {
@@ -344,60 +447,15 @@ pub trait StateMachine: Default + Serialize + DeserializeOwned + Send + 'static 
         })
     }
 
-    /// The storage of a state that is not in memory. Only `paxos_actors::OnDisk` has one, and
-    /// implements this and the next four methods.
-    #[doc(hidden)]
-    fn external_state(&mut self) -> Option<&mut dyn Any> {
-        None
-    }
-
-    /// `None` if the service has refused the command, or if the external state has failed. After a
-    /// failure, the driver must discard the replica, and all results of the slot.
-    #[doc(hidden)]
-    fn try_apply(
-        &mut self,
-        context: &mut Context<'_>,
-        command: Self::Command,
-    ) -> Option<Self::Reply> {
-        Some(self.apply(context, command))
-    }
-
-    /// `None` if the service has refused the query, or if the external state has failed.
-    #[doc(hidden)]
-    fn try_query_at(&self, now: Time, query: Self::Query) -> Option<Self::Answer> {
-        Some(self.query_at(now, query))
-    }
-
-    /// Like `try_query_at`, for [`query_for`](Self::query_for).
-    #[doc(hidden)]
-    fn try_query_for(
-        &self,
-        caller: AccessContext<'_>,
-        now: Time,
-        query: Self::Query,
-    ) -> Option<Self::Answer> {
-        Some(self.query_for(caller, now, query))
-    }
-
-    /// The reason, if the last call has returned `None` for a refusal.
-    #[doc(hidden)]
-    fn take_refusal(&self) -> Option<String> {
-        None
-    }
-
-    /// Whether its database moves in and out as a plain file.
+    /// Whether the database can be read from and written to a file in its own format, as SQLite
+    /// can. Only then does a program offer `export`, and does `restore` take such a file.
     #[doc(hidden)]
     const HAS_PLAIN_FILES: bool = false;
 
-    /// Whether it passes each write to [`Context::add_to_digest`], as the ready stores do.
+    /// Whether the service passes each write to [`Context::add_to_digest`], as the ready stores do.
+    /// An unchanged digest then shows that a call of `on_timer` has changed nothing.
     #[doc(hidden)]
     const DIGESTS_ALL_WRITES: bool = false;
-
-    /// Asks the rule. A node implements it, to name the command if the rule fails.
-    #[doc(hidden)]
-    fn allows_command(&mut self, context: &Context<'_>, command: &Self::Command) -> bool {
-        self.allows(context.caller(), Access::Command(command))
-    }
 }
 
 /// A function of the type of a service, for [`StateMachine::with_newest`].
