@@ -1,7 +1,6 @@
 //! The type that the program of release 0.3.0 ran.
 
-use paxos_actors::service::migrated::StoredPart;
-use paxos_core::{Context, StateMachine};
+use paxos_core::{StateMachine, forward_state_machine};
 use serde::{Deserialize, Serialize};
 
 use crate::machine::{Answer, CounterCommand, CounterError, CounterService, Query};
@@ -12,33 +11,21 @@ use crate::machine::{Answer, CounterCommand, CounterError, CounterService, Query
 pub struct ShortCounters(CounterService);
 
 impl StateMachine for ShortCounters {
-    const NAME: &'static str = CounterService::NAME;
-    const VERSION: u32 = CounterService::VERSION;
-    const HAS_SHORT_CALLS: bool = true;
-    const STREAMS_SNAPSHOTS: bool = true;
+    forward_state_machine! {
+        self.0: CounterService,
+        except Command, Reply, Query, Answer, HAS_SHORT_CALLS, is_short_query
+    }
+
+    // The check of the released API compares these types as text, so they are not forwarded.
     type Command = CounterCommand;
     type Reply = Result<u64, CounterError>;
     type Query = Query;
     type Answer = Answer;
 
-    fn introduced_in(command: &CounterCommand) -> u32 {
-        CounterService::introduced_in(command)
-    }
+    const HAS_SHORT_CALLS: bool = true;
 
     fn is_short_query(query: &Query) -> bool {
         matches!(query, Query::Get { .. })
-    }
-
-    fn apply(&mut self, context: &mut Context<'_>, command: CounterCommand) -> Self::Reply {
-        self.0.apply(context, command)
-    }
-
-    fn query(&self, query: Query) -> Answer {
-        self.0.query(query)
-    }
-
-    fn migrate(part: StoredPart, bytes: &[u8]) -> Option<Vec<u8>> {
-        CounterService::migrate(part, bytes)
     }
 }
 

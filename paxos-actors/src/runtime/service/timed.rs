@@ -1,12 +1,9 @@
 //! Measures the calls into a service, and logs slow ones.
 
-use std::any::{Any, type_name};
+use std::any::type_name;
 use std::time::Duration;
 
-use paxos_core::migrated::StoredPart;
-use paxos_core::{
-    Access, AccessContext, Context, Encoding, RestoreError, SessionId, StateMachine, Time,
-};
+use paxos_core::{AccessContext, Context, SessionId, StateMachine, Time, forward_state_machine};
 use serde::de::value::Error as Stopped;
 use serde::de::{DeserializeOwned, Deserializer, Error, Visitor};
 use serde::{Deserialize, Serialize, forward_to_deserialize_any};
@@ -29,22 +26,10 @@ pub const SLOW: Duration = Duration::from_millis(100);
 pub struct Timed<S: StateMachine>(S);
 
 impl<S: StateMachine> StateMachine for Timed<S> {
-    const NAME: &'static str = S::NAME;
-    const VERSION: u32 = S::VERSION;
-    const ENCODING: Encoding = S::ENCODING;
-    const DIGESTS_ALL_WRITES: bool = S::DIGESTS_ALL_WRITES;
-    const STREAMS_SNAPSHOTS: bool = S::STREAMS_SNAPSHOTS;
-    type Command = S::Command;
-    type Reply = S::Reply;
-    type Query = S::Query;
-    type Answer = S::Answer;
-
-    fn introduced_in(command: &S::Command) -> u32 {
-        S::introduced_in(command)
-    }
-
-    fn apply(&mut self, context: &mut Context<'_>, command: S::Command) -> S::Reply {
-        self.0.apply(context, command)
+    forward_state_machine! {
+        self.0: S,
+        except try_apply, try_query_for, allows_command,
+        on_timer, on_session_end, on_leader_change, on_upgrade
     }
 
     fn try_apply(&mut self, context: &mut Context<'_>, command: S::Command) -> Option<S::Reply> {
@@ -53,10 +38,6 @@ impl<S: StateMachine> StateMachine for Timed<S> {
         let reply = measured(|| self.0.try_apply(context, command), name);
         self.note_failure();
         reply
-    }
-
-    fn query(&self, query: S::Query) -> S::Answer {
-        self.0.query(query)
     }
 
     fn try_query_for(
@@ -69,10 +50,6 @@ impl<S: StateMachine> StateMachine for Timed<S> {
         measured(|| self.0.try_query_for(caller, now, query), || format!("query {}", head.name()))
     }
 
-    fn allows(&self, caller: AccessContext<'_>, access: Access<'_, S::Command, S::Query>) -> bool {
-        self.0.allows(caller, access)
-    }
-
     fn allows_command(&mut self, context: &Context<'_>, command: &S::Command) -> bool {
         panics::begin(ServiceCall::Command(context.index));
         let is_allowed = self.0.allows_command(context, command);
@@ -80,18 +57,6 @@ impl<S: StateMachine> StateMachine for Timed<S> {
             self.note_failure();
         }
         is_allowed
-    }
-
-    fn take_refusal(&self) -> Option<String> {
-        self.0.take_refusal()
-    }
-
-    fn external_state(&mut self) -> Option<&mut dyn Any> {
-        self.0.external_state()
-    }
-
-    fn next_deadline(&self) -> Option<Time> {
-        self.0.next_deadline()
     }
 
     fn on_timer(&mut self, context: &mut Context<'_>) {
@@ -108,26 +73,6 @@ impl<S: StateMachine> StateMachine for Timed<S> {
 
     fn on_upgrade(&mut self, context: &mut Context<'_>, to: u32) {
         self.hook("on_upgrade", |service| service.on_upgrade(context, to));
-    }
-
-    fn on_restore(&mut self, first_number: u64) {
-        self.0.on_restore(first_number);
-    }
-
-    fn migrate(part: StoredPart, bytes: &[u8]) -> Option<Vec<u8>> {
-        S::migrate(part, bytes)
-    }
-
-    fn snapshot(&self, version: u32) -> Vec<u8> {
-        self.0.snapshot(version)
-    }
-
-    fn restore(snapshot: &[u8], version: u32) -> Result<Self, RestoreError> {
-        S::restore(snapshot, version).map(Timed)
-    }
-
-    fn has_default_snapshots() -> bool {
-        S::has_default_snapshots()
     }
 }
 
