@@ -32,6 +32,8 @@ mod pages {
     mod services {}
     #[doc = include_str!("../../../docs/build/testkit.md")]
     mod testkit {}
+    #[doc = include_str!("../../../docs/build/wrappers.md")]
+    mod wrappers {}
     #[doc = include_str!("../../../docs/operate/moving-data.md")]
     mod moving_data {}
     #[doc = include_str!("../../../docs/reference/stores.md")]
