@@ -57,23 +57,21 @@ struct NodeState {
     led_in: Option<u64>,
 }
 
-/// The value of the counter after each applied slot.
+/// The value of the counter after each chosen slot.
 #[derive(Debug)]
 struct States {
     replica: CounterReplica,
-    /// Applied values that follow a slot which no node has applied yet.
-    waiting: BTreeMap<Slot, Value>,
     after: BTreeMap<Slot, u64>,
 }
 
 impl States {
-    fn applied(&mut self, slot: Slot, value: &Value) {
-        if slot >= self.replica.next() {
-            self.waiting.entry(slot).or_insert_with(|| value.clone());
-        }
-        while let Some(value) = self.waiting.remove(&self.replica.next()) {
-            let slot = self.replica.next();
-            self.after.insert(slot, self.replica.apply(slot, &value));
+    /// Follows the chosen values. The steps of the nodes would have gaps, because a start reports
+    /// no slot that it replays.
+    fn advance(&mut self, agreement: &Agreement) {
+        while let slot = self.replica.next()
+            && let Some(value) = agreement.value(slot)
+        {
+            self.after.insert(slot, self.replica.apply(slot, value));
         }
     }
 }
@@ -88,7 +86,7 @@ impl RunCheckers {
             // bound.
             leases: setup.leases_hold.then(|| Leases::new(held_duration(&genesis))),
             snapshots: Snapshots::new(genesis.clone()),
-            states: States { replica, waiting: BTreeMap::new(), after: BTreeMap::new() },
+            states: States { replica, after: BTreeMap::new() },
             alpha: genesis.alpha,
             clocks,
             agreement: Agreement::new(genesis),
@@ -165,6 +163,7 @@ impl RunCheckers {
                     self.snapshots.synced(node, &record)?;
                     state.synced.absorb(record);
                 }
+                self.states.advance(&self.agreement);
                 self.update_membership();
                 Ok(())
             }
@@ -175,7 +174,6 @@ impl RunCheckers {
                     return Err(format!("{node} applies {slot} instead of {next}"));
                 }
                 state.next = Some(slot.next());
-                self.states.applied(*slot, value);
                 self.agreement.applied(node, *slot, value)
             }
             NodeStep::Restored { next } => {
@@ -318,6 +316,7 @@ impl Monitor for RunCheckers {
             let result = self.agreement.synced(node, &Record::Accepted { slot, ballot, value });
             self.record(result);
         }
+        self.states.advance(&self.agreement);
         let state = NodeState { synced: recovered.clone(), ..NodeState::default() };
         self.nodes.insert(node, state);
     }

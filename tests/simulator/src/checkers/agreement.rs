@@ -70,6 +70,11 @@ impl Agreement {
         }
     }
 
+    /// The value that a quorum has synced for a slot.
+    pub fn value(&self, slot: Slot) -> Option<&Value> {
+        self.chosen.get(&slot)
+    }
+
     /// The first slot after all chosen ones.
     pub fn next_slot(&self) -> Slot {
         self.chosen.last_key_value().map_or(Slot(1), |(slot, _)| slot.next())

@@ -54,7 +54,7 @@ pub fn check(
             return Err(format!("stale reads: {slot} was read, which is before {slot_min}"));
         }
         let Some(state) = states.get(&slot).copied().or((slot == Slot(0)).then_some(0)) else {
-            return Err(format!("stale reads: {slot} was read, which no node has applied"));
+            return Err(format!("stale reads: {slot} was read, which is not chosen"));
         };
         if state != value {
             return Err(format!("stale reads: {value} was read after {slot}, which left {state}"));
