@@ -3,6 +3,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a test may fail anywhere")]
 
+mod applier;
 mod crash;
 mod damage;
 mod directory;

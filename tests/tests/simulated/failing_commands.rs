@@ -48,6 +48,14 @@ fn replicas_read_waiting_values_from_disk() {
     run_until(evicts, |Counts { drops, .. }| drops.drops >= 5 && drops.pages_from_disk >= 10);
 }
 
+#[test]
+fn verdicts_reach_replicas_with_small_queues() {
+    let small = |plan: Plan| plan.with_failing_commands().with_small_queues();
+    run_until(small, |Counts { drops, queues, .. }| {
+        drops.drops >= 5 && queues.to_acceptors > 0 && queues.to_learners > 0 && queues.fetches > 0
+    });
+}
+
 /// New replicas join often, and wait only briefly for the answer of a decider.
 fn unanswered(plan: Plan) -> Plan {
     let mut plan = plan.of_voters(3).with_failing_commands();

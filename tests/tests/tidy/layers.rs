@@ -66,6 +66,18 @@ fn each_layer_uses_only_lower_layers() {
 }
 
 #[test]
+fn the_applier_and_the_rule_of_admission_know_no_actor_and_no_router() {
+    let sources = root().join("paxos-actors/src");
+    let mut files = rust_files(&sources.join("applier"));
+    files.push(sources.join("runtime/admission.rs"));
+    let found = violations(&files, |line| {
+        ["actix", "tokio", "actors", "router"].iter().any(|word| names(code(line), word))
+            && !line.contains("LOG_TARGET")
+    });
+    assert_none("the simulator could not run this code", &found);
+}
+
+#[test]
 fn no_library_mentions_an_app() {
     let apps = fs::read_dir(root().join("apps")).unwrap();
     let apps: Vec<_> =
