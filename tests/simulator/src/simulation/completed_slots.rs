@@ -41,6 +41,9 @@ impl World<'_> {
     ) -> Result<(), String> {
         let running = &self.running[&node];
         let is_starting = running.is_starting;
+        if !is_starting && running.forks.has_stopped(node) {
+            return Err(format!("ancestry: {node} applies {slot} after it has stopped at a fork"));
+        }
         let replica = running.replica();
         let framework = replica.framework_version();
         let lifetime = replica.key_limits().lifetime;

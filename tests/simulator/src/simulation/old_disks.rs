@@ -76,7 +76,11 @@ impl World<'_> {
         self.take_down(restarted);
         self.bring_back(restarted)?;
 
+        // Values then still wait for this replica when its node learns of a fork.
+        self.block_state_machine_for(good, COMPARED_WITHIN);
+        self.send_commands(Duration::from_secs(1))?;
         self.old_disks.reports_lost_until = Time(0);
+        self.run_for(COMPARED_WITHIN)?;
         self.run_for(COMPARED_WITHIN)?;
         self.check_forks()
     }
