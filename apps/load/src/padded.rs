@@ -11,22 +11,25 @@ use std::sync::LazyLock;
 use std::{env, io};
 
 use bytes::Bytes;
-use paxos_core::{Access, AccessContext, Context, StateMachine, forward_state_machine};
+use paxos_core::{Access, AccessContext, Context, StateMachine, Time};
 use serde::{Deserialize, Serialize};
 
 /// Nodes and clients with this environment variable use padded commands.
 pub const VARIABLE: &str = "PAXOS_PADDED_COMMANDS";
 
 /// The service `S`, whose commands carry padding. It is sent and logged, but not stored in the
-/// state.
+/// state. The service must not depend on timers, sessions or leader changes.
 #[derive(Default, Serialize, Deserialize)]
-#[serde(transparent)]
 pub struct Padded<S>(S);
 
 impl<S: StateMachine> StateMachine for Padded<S> {
-    forward_state_machine!(self.0: S, except Command, introduced_in, apply, allows, migrate);
-
+    const NAME: &'static str = S::NAME;
+    const VERSION: u32 = S::VERSION;
+    const STREAMS_SNAPSHOTS: bool = S::STREAMS_SNAPSHOTS;
     type Command = (S::Command, Bytes);
+    type Reply = S::Reply;
+    type Query = S::Query;
+    type Answer = S::Answer;
 
     fn introduced_in((command, _): &Self::Command) -> u32 {
         S::introduced_in(command)
@@ -34,6 +37,18 @@ impl<S: StateMachine> StateMachine for Padded<S> {
 
     fn apply(&mut self, context: &mut Context<'_>, (command, _): Self::Command) -> S::Reply {
         self.0.apply(context, command)
+    }
+
+    fn query(&self, query: S::Query) -> S::Answer {
+        self.0.query(query)
+    }
+
+    fn query_at(&self, now: Time, query: S::Query) -> S::Answer {
+        self.0.query_at(now, query)
+    }
+
+    fn query_for(&self, caller: AccessContext<'_>, now: Time, query: S::Query) -> S::Answer {
+        self.0.query_for(caller, now, query)
     }
 
     fn allows(
@@ -47,6 +62,14 @@ impl<S: StateMachine> StateMachine for Padded<S> {
             Access::Watch(topics) => self.0.allows(caller, Access::Watch(topics)),
             _ => false,
         }
+    }
+
+    fn on_upgrade(&mut self, context: &mut Context<'_>, to: u32) {
+        self.0.on_upgrade(context, to);
+    }
+
+    fn on_restore(&mut self, first_number: u64) {
+        self.0.on_restore(first_number);
     }
 }
 
@@ -73,7 +96,7 @@ mod sum;
 mod tests {
     use super::sum::Sum;
     use super::*;
-    use paxos_core::{SessionId, Slot, Time};
+    use paxos_core::{SessionId, Slot};
 
     #[test]
     fn padding_enlarges_the_command_but_not_the_state() {
