@@ -26,7 +26,7 @@ pub use crate::node::transfer::{
     write_plain_file,
 };
 pub use crate::runtime::admission::{
-    Admission, LogCapacity, MessageRoute, NodeCondition, QueueLimits,
+    LogCapacity, MessageAdmission, MessageRoute, NodeLoad, QueueLimits,
 };
 pub use crate::runtime::service::panics::set_abort_writer;
 pub use crate::runtime::service::{AnyReplica, ApplyError, BoxedReplica, SlotWatch};
@@ -40,7 +40,8 @@ pub fn set_encoding_time(
     clock.encoding_time = time;
 }
 
-/// For the time `lasts`, each group of slots or queries takes `call_time` on a node with this clock.
+/// For the time `lasts`, a node with this clock needs `call_time` for each group of slots or
+/// queries.
 pub fn slow_down_service(
     clock: &crate::runtime::clock::RuntimeClock,
     call_time: std::time::Duration,

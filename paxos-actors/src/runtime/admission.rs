@@ -1,5 +1,5 @@
 //! The rule by which a node drops messages. It is pure: the router and the simulator both call it
-//! with a copy of the node's condition.
+//! with a copy of the node's load.
 //!
 //! A timer of the sender repeats a dropped message, as if the network had lost it.
 
@@ -32,7 +32,7 @@ impl QueueLimits {
 
 /// The sizes of a node's queues and its disk space, at one moment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct NodeCondition {
+pub struct NodeLoad {
     /// The limits for the next three sizes.
     pub limits: QueueLimits,
     /// The bytes that wait for the log.
@@ -71,9 +71,9 @@ pub enum MessageRoute {
     Own,
 }
 
-/// The result of [`NodeCondition::admit`].
+/// The result of [`NodeLoad::admit`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Admission {
+pub enum MessageAdmission {
     /// The message is ignored, because one of its two nodes has stopped at a fork.
     Forked,
     /// A fetch is not sent, because the node would drop its answer. The link of the peer would not
@@ -88,12 +88,13 @@ pub enum Admission {
     },
 }
 
-impl Admission {
-    const TO_ALL: Admission = Admission::Passes { to_acceptor: true, to_learner: true };
+impl MessageAdmission {
+    const TO_ALL: MessageAdmission =
+        MessageAdmission::Passes { to_acceptor: true, to_learner: true };
 
     /// Whether this role receives the message, if it is among its receivers.
     pub fn reaches(self, role: RoleKind) -> bool {
-        let Admission::Passes { to_acceptor, to_learner } = self else { return false };
+        let MessageAdmission::Passes { to_acceptor, to_learner } = self else { return false };
         match role {
             RoleKind::Acceptor => to_acceptor,
             RoleKind::Learner => to_learner,
@@ -102,21 +103,26 @@ impl Admission {
     }
 }
 
-impl NodeCondition {
+impl NodeLoad {
     /// Decides what happens to a message. `is_forked` says whether its sender or its receiver has
     /// stopped at a fork.
-    pub fn admit(&self, route: MessageRoute, is_forked: bool, message: &Message) -> Admission {
+    pub fn admit(
+        &self,
+        route: MessageRoute,
+        is_forked: bool,
+        message: &Message,
+    ) -> MessageAdmission {
         match (route, message) {
             // A node that has stopped still needs these, to take a snapshot for its backup.
-            (MessageRoute::Own, Message::Local(_)) => Admission::TO_ALL,
-            _ if is_forked => Admission::Forked,
+            (MessageRoute::Own, Message::Local(_)) => MessageAdmission::TO_ALL,
+            _ if is_forked => MessageAdmission::Forked,
             (MessageRoute::ToPeer, Message::Learner(LearnerMessage::Fetch { .. }))
                 if self.would_drop_values() =>
             {
-                Admission::Withheld
+                MessageAdmission::Withheld
             }
-            (MessageRoute::ToPeer, _) => Admission::TO_ALL,
-            (MessageRoute::FromPeer | MessageRoute::Own, _) => Admission::Passes {
+            (MessageRoute::ToPeer, _) => MessageAdmission::TO_ALL,
+            (MessageRoute::FromPeer | MessageRoute::Own, _) => MessageAdmission::Passes {
                 to_acceptor: self.admits_to_acceptor(message),
                 to_learner: self.admits_to_learner(route, message),
             },
@@ -189,7 +195,7 @@ mod tests {
     use super::MessageRoute::{FromPeer, Own, ToPeer};
     use super::*;
 
-    const IDLE: NodeCondition = NodeCondition {
+    const IDLE: NodeLoad = NodeLoad {
         limits: QueueLimits { log_queue: 100, apply_queue: 100, unsaved: 100 },
         log_queue: 0,
         apply_queue: 0,
@@ -215,7 +221,7 @@ mod tests {
         Message::Acceptor(AcceptorMessage::Prepare { ballot, first: Slot(1), given_up: None })
     }
 
-    fn missed_by(node: NodeCondition, route: MessageRoute, message: &Message) -> Vec<RoleKind> {
+    fn missed_by(node: NodeLoad, route: MessageRoute, message: &Message) -> Vec<RoleKind> {
         let admission = node.admit(route, false, message);
         receivers(message).iter().copied().filter(|role| !admission.reaches(*role)).collect()
     }
@@ -223,32 +229,32 @@ mod tests {
     #[test]
     fn a_full_disk_takes_no_values() {
         for log_space in [DiskSpace::Enough, DiskSpace::Short] {
-            assert_eq!(missed_by(NodeCondition { log_space, ..IDLE }, FromPeer, &commands()), []);
+            assert_eq!(missed_by(NodeLoad { log_space, ..IDLE }, FromPeer, &commands()), []);
         }
-        let full = NodeCondition { log_space: DiskSpace::Full, ..IDLE };
+        let full = NodeLoad { log_space: DiskSpace::Full, ..IDLE };
         assert_eq!(missed_by(full, FromPeer, &commands()), ACCEPTOR);
         assert_eq!(missed_by(full, FromPeer, &prepare()), []);
         assert_eq!(missed_by(full, FromPeer, &accept(Value::Noop)), []);
-        assert_eq!(missed_by(NodeCondition { unsaved: 101, ..full }, FromPeer, &commands()), BOTH);
+        assert_eq!(missed_by(NodeLoad { unsaved: 101, ..full }, FromPeer, &commands()), BOTH);
     }
 
     #[test]
     fn a_stalled_log_takes_no_records() {
-        let stalled = NodeCondition { log_queue: 101, ..IDLE };
+        let stalled = NodeLoad { log_queue: 101, ..IDLE };
         let confirm = AcceptorMessage::Confirm { ballot: Ballot::ZERO, round: 1 };
         assert_eq!(missed_by(stalled, FromPeer, &commands()), BOTH);
         assert_eq!(missed_by(stalled, Own, &commands()), ACCEPTOR);
         assert_eq!(missed_by(stalled, FromPeer, &prepare()), ACCEPTOR);
         assert_eq!(missed_by(stalled, FromPeer, &Message::Acceptor(confirm)), []);
-        assert_eq!(stalled.admit(ToPeer, false, &FETCH), Admission::Withheld);
+        assert_eq!(stalled.admit(ToPeer, false, &FETCH), MessageAdmission::Withheld);
     }
 
     #[test]
     fn a_slow_state_machine_first_stops_reads_then_fetches_and_then_the_learner() {
-        let with = |apply_queue| NodeCondition { apply_queue, ..IDLE };
+        let with = |apply_queue| NodeLoad { apply_queue, ..IDLE };
         assert!(with(50).accepts_reads() && !with(51).accepts_reads());
-        assert_eq!(with(75).admit(ToPeer, false, &FETCH), Admission::TO_ALL);
-        assert_eq!(with(76).admit(ToPeer, false, &FETCH), Admission::Withheld);
+        assert_eq!(with(75).admit(ToPeer, false, &FETCH), MessageAdmission::TO_ALL);
+        assert_eq!(with(76).admit(ToPeer, false, &FETCH), MessageAdmission::Withheld);
         assert_eq!(missed_by(with(100), FromPeer, &commands()), []);
         assert_eq!(missed_by(with(101), FromPeer, &commands()), [RoleKind::Learner]);
         assert_eq!(missed_by(with(101), Own, &commands()), []);
@@ -257,9 +263,9 @@ mod tests {
     #[test]
     fn only_local_messages_pass_a_fork() {
         for route in [ToPeer, FromPeer, Own] {
-            assert_eq!(IDLE.admit(route, true, &commands()), Admission::Forked);
+            assert_eq!(IDLE.admit(route, true, &commands()), MessageAdmission::Forked);
         }
         let local = Message::Local(LocalMessage::ReportSynced);
-        assert_eq!(IDLE.admit(Own, true, &local), Admission::TO_ALL);
+        assert_eq!(IDLE.admit(Own, true, &local), MessageAdmission::TO_ALL);
     }
 }

@@ -5,10 +5,10 @@ use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, AtomicUsize, Ordering};
 use paxos_core::Time;
 
 use crate::log::DiskSpace;
-use crate::runtime::admission::{LogCapacity, NodeCondition, QueueLimits};
+use crate::runtime::admission::{LogCapacity, NodeLoad, QueueLimits};
 use crate::runtime::clock::Clock;
 
-/// The source of each [`NodeCondition`]. Each setter names the one actor that calls it.
+/// The source of each [`NodeLoad`]. Each setter names the one actor that calls it.
 #[derive(Debug, Default)]
 pub(crate) struct Backpressure {
     log_queue: QueueBytes,
@@ -109,8 +109,8 @@ impl Backpressure {
         self.is_quorum_full.store(is_full, Ordering::Relaxed);
     }
 
-    pub(crate) fn condition(&self) -> NodeCondition {
-        NodeCondition {
+    pub(crate) fn load(&self) -> NodeLoad {
+        NodeLoad {
             limits: QueueLimits::DEFAULT,
             log_queue: self.log_queue.bytes(),
             apply_queue: self.apply_queue.bytes(),
@@ -121,7 +121,7 @@ impl Backpressure {
     }
 
     pub(crate) fn log_capacity(&self) -> LogCapacity {
-        self.condition().log_capacity()
+        self.load().log_capacity()
     }
 
     /// What the logs of the cluster accept. If too few acceptors have space, new values are held

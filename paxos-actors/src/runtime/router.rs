@@ -17,7 +17,7 @@ use paxos_core::{
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::sync::watch;
 
-use crate::runtime::admission::{Admission, MessageRoute};
+use crate::runtime::admission::{MessageAdmission, MessageRoute};
 use crate::runtime::backpressure::Backpressure;
 use crate::runtime::backups::KnownBackups;
 use crate::runtime::chosen_log::{ChosenLog, ReadVotes};
@@ -133,20 +133,20 @@ impl Router {
     /// Sends envelopes: to other nodes through links, to this node's roles directly.
     pub fn dispatch(&self, envelopes: impl IntoIterator<Item = Envelope>) {
         let mut local = ByRole::new();
-        let condition = self.backpressure.condition();
+        let load = self.backpressure.load();
         for envelope in envelopes {
             let is_own = envelope.to == self.me;
             let route = if is_own { MessageRoute::Own } else { MessageRoute::ToPeer };
             let is_forked = !self.forks.admit_messages(envelope.to);
-            let admission = condition.admit(route, is_forked, &envelope.message);
-            if admission == Admission::Forked {
+            let admission = load.admit(route, is_forked, &envelope.message);
+            if admission == MessageAdmission::Forked {
                 continue;
             }
             self.observe(&NodeStep::Sent(&envelope));
             let Envelope { from, to, message } = envelope;
             if is_own {
                 self.sort_by_role(&mut local, admission, from, message);
-            } else if admission != Admission::Withheld
+            } else if admission != MessageAdmission::Withheld
                 && let Some(peers) = self.peers.get()
             {
                 if is_fetch(&message) {
@@ -180,11 +180,11 @@ impl Router {
     /// are dropped, as on a lossy network.
     pub fn receive(&self, from: NodeId, messages: Vec<Message>) {
         let mut local = ByRole::new();
-        let condition = self.backpressure.condition();
+        let load = self.backpressure.load();
         let is_forked = !self.forks.admit_messages(from);
         for message in messages {
-            let admission = condition.admit(MessageRoute::FromPeer, is_forked, &message);
-            if admission != Admission::Forked {
+            let admission = load.admit(MessageRoute::FromPeer, is_forked, &message);
+            if admission != MessageAdmission::Forked {
                 self.observe(&NodeStep::Received { from, message: &message });
                 self.sort_by_role(&mut local, admission, from, message);
             }
@@ -201,7 +201,7 @@ impl Router {
     fn sort_by_role(
         &self,
         by_role: &mut ByRole,
-        admission: Admission,
+        admission: MessageAdmission,
         from: NodeId,
         message: Message,
     ) {
@@ -251,7 +251,7 @@ impl Router {
 
     fn state_with_room(&self) -> Option<&StateActors> {
         let state = self.actors.state.as_ref()?;
-        let has_room = self.backpressure.condition().accepts_reads();
+        let has_room = self.backpressure.load().accepts_reads();
         (has_room && !self.upkeep.is_replica_stuck()).then_some(state)
     }
 

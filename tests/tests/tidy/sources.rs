@@ -126,6 +126,7 @@ fn code_that_runs_in_virtual_time_depends_on_no_real_clock_or_randomness() {
         "transport/https.rs",
         // Durations for lines of the log and for messages of the test kit.
         "graph/recovery.rs",
+        "graph/replay.rs",
         "log/read_times.rs",
         "log/recovery.rs",
         "check/diagnosis.rs",

@@ -7,7 +7,7 @@ use paxos_actors::NodeStep;
 use paxos_actors::clock::Clock;
 use paxos_core::{
     AcceptorMessage, Ballot, Configurations, Envelope, LinkMeasurement, LocalMessage, Membership,
-    Message, NodeId, ProposerMessage, Record, Recovered, Slot, Time, Value,
+    Message, NodeId, ProposerMessage, Record, Recovered, Slot, Time,
 };
 use paxos_machines::Monitor;
 use paxos_simulator::checkers::agreement::Agreement;

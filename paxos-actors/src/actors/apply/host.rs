@@ -11,14 +11,15 @@ use crate::runtime::messages::{AppliedDrops, GatewayInput};
 use crate::runtime::router::SharedRouter;
 use crate::runtime::service::{AnyReplica, ApplyError, SlotWatch};
 
-pub(super) struct RunningNode {
+/// A running node, as its applier sees it.
+pub(super) struct ActorHost {
     pub(super) store: Box<dyn NodeStore>,
     pub(super) router: SharedRouter,
     /// The timers that the actor has to start.
     pub(super) new_timers: Vec<(ApplyTimer, Duration)>,
 }
 
-impl ApplyHost for RunningNode {
+impl ApplyHost for ActorHost {
     fn now(&self) -> Time {
         self.router.clock.now()
     }

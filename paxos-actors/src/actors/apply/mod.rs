@@ -13,7 +13,7 @@ use paxos_core::{
     Time,
 };
 
-use self::host::RunningNode;
+use self::host::ActorHost;
 use crate::actors::snapshot_store::FetchedState;
 use crate::actors::state::NodeStore;
 use crate::applier::host::ApplyTimer;
@@ -42,7 +42,7 @@ const SPACE_RETRY: Duration = Duration::from_secs(10);
 /// Owns the mailbox and the timers of an [`Applier`], and groups its reports.
 pub(crate) struct ApplyActor {
     /// It is dropped before the replica, which the threads of its store may read.
-    node: RunningNode,
+    node: ActorHost,
     applier: Applier,
     /// The bytes of waiting values that this actor has added to the size of its queue.
     counted: usize,
@@ -59,7 +59,7 @@ impl ApplyActor {
         store: Box<dyn NodeStore>,
         router: SharedRouter,
     ) -> Self {
-        let mut node = RunningNode { store, router: router.clone(), new_timers: Vec::new() };
+        let mut node = ActorHost { store, router: router.clone(), new_timers: Vec::new() };
         applier.connect(&mut node);
         let mut actor =
             ApplyActor { node, applier, counted: 0, report_at: None, has_ended: false, router };

@@ -77,7 +77,7 @@ pub struct GatewayActor {
     request_table: RequestTable,
     /// Whether [`GatewayActor::run_actions`] will be called.
     will_run_actions: bool,
-    /// The same for [`RequestTable::end_turn`].
+    /// Whether [`RequestTable::end_turn`] will be called.
     will_end_turn: bool,
     schedule: Schedule,
     router: SharedRouter,

@@ -64,7 +64,7 @@ const RUN_SHIFT: u32 = 40;
 /// Maximum waiting time of a request in ms.
 const TIMEOUT_MAX_MS: u64 = 60_000;
 
-/// The same for a membership change or a transfer, which can last as long as several commands.
+/// Maximum waiting time of a membership change or a transfer in ms. They last several commands.
 const PROCEDURE_TIMEOUT_MAX_MS: u64 = 3_600_000;
 
 /// Ticks refuse an expired request long before this time has passed, unless the process is paused.

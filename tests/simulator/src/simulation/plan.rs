@@ -44,7 +44,7 @@ pub struct Plan {
     pub duplication: u64,
     /// Messages that are delayed enough to arrive out of order, per 1,000.
     pub reordering: u64,
-    /// The same for messages between the roles of one node.
+    /// Messages between the roles of one node that arrive out of order, per 1,000.
     pub local_reordering: u64,
     /// Maximum duration of a disk sync. One in 50 syncs can take ten times as long.
     pub sync: Duration,

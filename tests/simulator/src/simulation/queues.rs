@@ -1,11 +1,12 @@
-//! Nodes with small queues, which drop messages by the production rule of [`NodeCondition`].
+//! Nodes with small queues, which drop messages by the production rule of [`NodeLoad`].
 
 use derive_more::AddAssign;
-use paxos_actors::internal::{Admission, MessageRoute, NodeCondition, QueueLimits};
+use paxos_actors::internal::{MessageAdmission, MessageRoute, NodeLoad, QueueLimits};
 use paxos_actors::log::DiskSpace;
-use paxos_core::{Envelope, Random};
+use paxos_core::{Envelope, NodeId, Random};
 use serde::{Deserialize, Serialize};
 
+use super::node::Running;
 use super::plan::Plan;
 use super::world::World;
 
@@ -36,32 +37,41 @@ impl Plan {
 
 impl World<'_> {
     /// What the sender does with a message; `None` if it does not run.
-    pub(super) fn admission_at_sender(&mut self, envelope: &Envelope) -> Option<Admission> {
+    pub(super) fn admission_at_sender(&mut self, envelope: &Envelope) -> Option<MessageAdmission> {
         let is_own = envelope.from == envelope.to;
         let route = if is_own { MessageRoute::Own } else { MessageRoute::ToPeer };
         let admission = self.admission(route, envelope)?;
-        self.counts.queues.fetches += u64::from(admission == Admission::Withheld);
+        self.counts.queues.fetches += u64::from(admission == MessageAdmission::Withheld);
         Some(admission)
     }
 
     /// What the receiver does with a message; `None` if it does not run.
-    pub(super) fn admission_at_receiver(&self, envelope: &Envelope) -> Option<Admission> {
+    pub(super) fn admission_at_receiver(&self, envelope: &Envelope) -> Option<MessageAdmission> {
         let is_own = envelope.from == envelope.to;
         self.admission(if is_own { MessageRoute::Own } else { MessageRoute::FromPeer }, envelope)
     }
 
-    fn admission(&self, route: MessageRoute, envelope: &Envelope) -> Option<Admission> {
+    /// Whether a node runs, and its state machine has room for a query.
+    pub(super) fn accepts_reads(&self, node: NodeId) -> bool {
+        self.running.get(&node).is_some_and(|running| self.load_of(running).accepts_reads())
+    }
+
+    fn admission(&self, route: MessageRoute, envelope: &Envelope) -> Option<MessageAdmission> {
         let Envelope { from, to, message } = envelope;
         let (node, peer) = if route == MessageRoute::ToPeer { (from, to) } else { (to, from) };
         let running = self.running.get(node)?;
-        let condition = NodeCondition {
+        Some(self.load_of(running).admit(route, !running.forks.admit_messages(*peer), message))
+    }
+
+    fn load_of(&self, running: &Running) -> NodeLoad {
+        NodeLoad {
             limits: self.plan.queue_limits,
             log_queue: running.unwritten_bytes,
             apply_queue: running.mailbox_bytes + running.applier.queued_bytes(),
             unsaved: running.applier.unsaved_bytes(),
+            // A disk that is almost full drops no message: only the gateway holds back commands.
             log_space: if running.full { DiskSpace::Full } else { DiskSpace::Enough },
             database_space: DiskSpace::Enough,
-        };
-        Some(condition.admit(route, !running.forks.admit_messages(*peer), message))
+        }
     }
 }

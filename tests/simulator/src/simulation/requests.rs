@@ -66,6 +66,9 @@ impl World<'_> {
         }
         *self.confirmed_reads.entry(node).or_default() += 1;
         let reader = self.reader(node);
+        if !self.accepts_reads(reader) {
+            return Ok(());
+        }
         // The query of `Services` has no bytes, and the client decides how long it waits.
         let query =
             QueryRequest { ticket, next, until: Time(u64::MAX), queries: vec![Bytes::new()] };

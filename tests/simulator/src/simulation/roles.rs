@@ -3,7 +3,7 @@
 use std::hash::Hash;
 use std::time::Duration;
 
-use paxos_actors::internal::Admission;
+use paxos_actors::internal::MessageAdmission;
 use paxos_core::upkeep::UpkeepInput;
 use paxos_core::{
     Effect, ElectionMessage, Envelope, ExtendedEffect, ExtendedInput, Input, Life, LocalMessage,
@@ -27,7 +27,7 @@ impl World<'_> {
         if envelope.from == envelope.to && running.incarnation() != incarnation {
             return Ok(());
         }
-        if admission == Admission::Forked {
+        if admission == MessageAdmission::Forked {
             return Ok(());
         }
         running.service_timers.on_delivery(&envelope.message);
@@ -61,7 +61,7 @@ impl World<'_> {
 
     fn deliver_if_admitted(
         &mut self,
-        admission: Admission,
+        admission: MessageAdmission,
         link: (NodeId, NodeId),
         kind: RoleKind,
         message: Message,
@@ -239,7 +239,9 @@ impl World<'_> {
     }
 
     pub(super) fn send(&mut self, envelope: Envelope) -> Result<(), String> {
-        if let Some(Admission::Forked | Admission::Withheld) = self.admission_at_sender(&envelope) {
+        if let Some(MessageAdmission::Forked | MessageAdmission::Withheld) =
+            self.admission_at_sender(&envelope)
+        {
             return Ok(());
         }
         if let Some(host) = self.hosts.get(&envelope.from) {
