@@ -377,9 +377,9 @@ fn the_clock_of_an_older_leader_expires_no_lock_session() {
 
 /// A partitioned leader stamps batches for longer than a lock session lasts. They are chosen after
 /// those of its successor, at which clients have renewed their sessions.
-fn choose_a_long_series_of_late_batches(framework: FrameworkVersion) {
+fn choose_a_long_series_of_late_batches(framework: FrameworkVersion, seeds: u64) {
     let mut passed_deadlines = 0;
-    for seed in 0..12 {
+    for seed in 0..seeds {
         let mut cluster = Cluster::planned(3, seed, |mut plan| {
             plan.settings.proposer.quorum_timeout = Duration::from_secs(8);
             plan.settings.election.heartbeat_interval = Duration::from_millis(250);
@@ -408,14 +408,14 @@ fn choose_a_long_series_of_late_batches(framework: FrameworkVersion) {
 
 #[test]
 fn a_long_series_of_late_batches_expires_no_lock_session() {
-    choose_a_long_series_of_late_batches(FrameworkVersion::LATEST);
+    choose_a_long_series_of_late_batches(FrameworkVersion::LATEST, short_or_full(12, 40));
 }
 
 /// The rules of a released version cannot change. This also shows that the scenario has an effect.
 #[test]
 #[should_panic(expected = "but still claims")]
 fn under_framework_version_1_such_a_series_expires_a_lock_session() {
-    choose_a_long_series_of_late_batches(FrameworkVersion::V1);
+    choose_a_long_series_of_late_batches(FrameworkVersion::V1, 40);
 }
 
 /// The new acceptors have promised nothing, so their leader can have a lower ballot than the old

@@ -33,12 +33,14 @@ fn a_leader_with_a_blocked_service_is_replaced_and_its_command_runs_once() {
     in_virtual_time(async {
         let (mut cluster, leader, follower) = three_voters().await;
         let client = cluster.client(0, Some(follower)).unwrap();
-        assert_eq!(client.execute_as::<PaddedSum>(&PaddedAdd::new(1, 0)).await.unwrap(), 1);
+        // This command opens the session for the next one.
+        let stuck = cluster.local_client(leader).unwrap();
+        assert_eq!(stuck.execute_as::<PaddedSum>(&PaddedAdd::new(1, 0)).await.unwrap(), 1);
+        cluster.checkers().allow_elections();
         assert!(cluster.slow_down_service(leader, BLOCK, Duration::from_secs(1)));
         let blocked_at = Instant::now();
 
         // The caller at the blocked node may get no answer in time. Its command is chosen anyway.
-        let stuck = cluster.local_client(leader).unwrap();
         stuck.execute_as::<PaddedSum>(&PaddedAdd::new(10, 0)).await.ok();
         while cluster.leader().is_none_or(|ballot| ballot.node == leader) {
             assert!(blocked_at.elapsed() < BLOCK / 2, "the blocked node still leads");

@@ -82,8 +82,8 @@ fn deviates(deviation: Deviation) -> Box<dyn PlantedBug> {
     })
 }
 
-/// Each node counts the bytes since its own last snapshot. During a step, the bug keeps the schedule
-/// away from the applier, and then adds the slot itself.
+/// Each node counts the bytes since its own last snapshot. During a step, the bug keeps the
+/// schedule away from the applier, and then adds the slot itself.
 #[derive(Debug, Default)]
 pub struct UnalignedSchedule(Option<SnapshotSchedule>);
 

@@ -127,9 +127,7 @@ struct GateBug<F>(F);
 
 impl<F: FnMut(NodeId, &mut StoredGate, &dyn AnyReplica) -> GateChange> PlantedBug for GateBug<F> {
     fn before_step(&mut self, node: NodeId, applier: &mut Applier) -> GateChange {
-        if let Some(Effect::Restore { .. }) = applier.held().first() {
-            return Ok(());
-        }
+        let Some(Effect::Apply { .. }) = applier.held().first() else { return Ok(()) };
         let ApplierParts { gate, replica, .. } = applier.parts();
         (self.0)(node, gate, replica)
     }

@@ -14,15 +14,32 @@ pub struct Ancestry {
     parents: BTreeMap<Point, Point>,
     /// The state that each node must have, or continue, after a restart.
     durable: BTreeMap<NodeId, Point>,
+    /// The state that each node must still reach, because its start has left slots waiting.
+    awaited: BTreeMap<NodeId, Point>,
     /// The slots that each process has applied, and not yet recorded as chosen.
     unrecorded: BTreeMap<(NodeId, Slot), (Value, Point)>,
 }
 
 impl Ancestry {
     /// A node has applied a value.
-    pub fn applied(&mut self, node: NodeId, value: &Value, before: Point, after: Point) {
+    ///
+    /// # Errors
+    /// A description of the violation.
+    pub fn applied(
+        &mut self,
+        node: NodeId,
+        value: &Value,
+        before: Point,
+        after: Point,
+    ) -> Result<(), String> {
         self.parents.insert(after, before);
         self.unrecorded.insert((node, before.0), (value.clone(), after));
+        match self.awaited.get(&node) {
+            Some(awaited) if awaited.0 == after.0 && *awaited != after => {
+                Err(format!("ancestry: {node} replays another history below {}", after.0))
+            }
+            _ => Ok(()),
+        }
     }
 
     /// A node has synced a record, after those in `log`.
@@ -80,6 +97,7 @@ impl Ancestry {
             && self.continues(durable, recovered)
         {
             // The log still has these slots, but the gate must first ask for their drops.
+            self.awaited.insert(node, durable);
             return Ok(());
         }
         match self.durable.insert(node, recovered) {
@@ -93,6 +111,7 @@ impl Ancestry {
     /// An operator has replaced the disk of a node by an older copy.
     pub fn rolled_back(&mut self, node: NodeId) {
         self.durable.remove(&node);
+        self.awaited.remove(&node);
     }
 
     /// Whether one of two states continues the other.

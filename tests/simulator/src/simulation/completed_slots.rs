@@ -101,7 +101,7 @@ impl World<'_> {
     ) -> Result<(), String> {
         let AppliedSlot { slot, result: Applied { outcomes, events, .. }, replayed, .. } = applied;
         if self.plan.late_faults.rolls_back_disks {
-            self.ancestry.applied(node, value, applied.states.0, applied.states.1);
+            self.ancestry.applied(node, value, applied.states.0, applied.states.1)?;
         }
         if !self.has_all_votes() {
             return Ok(());

@@ -77,10 +77,9 @@ impl World<'_> {
         self.bring_back(restarted)?;
 
         // Values then still wait for this replica when its node learns of a fork.
-        self.block_state_machine_for(good, COMPARED_WITHIN);
+        self.block_state_machine_for(good, COMPARED_WITHIN - Duration::from_secs(1));
         self.send_commands(Duration::from_secs(1))?;
         self.old_disks.reports_lost_until = Time(0);
-        self.run_for(COMPARED_WITHIN)?;
         self.run_for(COMPARED_WITHIN)?;
         self.check_forks()
     }
