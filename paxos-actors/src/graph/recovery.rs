@@ -272,7 +272,7 @@ fn retention(config: &GraphConfig, snapshots: &Snapshots, first: Slot, next: Slo
 
 #[cfg(test)]
 mod tests {
-    use paxos_core::{Input, Manifest, Message, Role, SnapshotMessage, Time};
+    use paxos_core::{Effect, Input, Manifest, Message, Role, SnapshotMessage, Time};
 
     use super::*;
 
