@@ -30,7 +30,7 @@ struct Arguments {
     /// Show how many seeds that takes in three separate ranges
     #[arg(long)]
     ranges: bool,
-    /// First try the seed that caught each canary in the table of this file
+    /// First try the seeds that caught each canary in the table of this file
     #[arg(long, value_name = "FILE", conflicts_with = "ranges")]
     #[arg(value_parser = |path: &str| std::fs::read_to_string(path))]
     recorded: Option<String>,
@@ -40,9 +40,9 @@ struct Arguments {
     /// Run one canary in this process, from this seed on
     #[arg(long, requires = "canaries", hide = true)]
     worker: Option<u64>,
-    /// The seed that the worker runs before its range
+    /// The seeds that the worker runs before its range
     #[arg(long, requires = "worker", hide = true)]
-    likely: Option<u64>,
+    likely: Vec<u64>,
 }
 
 fn main() -> ExitCode {
@@ -56,12 +56,16 @@ fn main() -> ExitCode {
     report(&canaries, starts, &recorded.unwrap_or_default(), jobs)
 }
 
-/// The seed of the first range that caught a canary, according to its [`row`] in a table.
-fn recorded_seed(table: &str, canary: &Canary) -> Option<u64> {
+/// The seed that caught a canary in each range, according to its [`row`] in a table.
+fn recorded_seeds(table: &str, canary: &Canary) -> Vec<u64> {
     let start = format!("| `{}` |", canary.id);
-    let seeds = table.lines().rfind(|row| row.starts_with(&start))?.rsplit('|').nth(1)?;
-    let needed: u64 = seeds.split(',').next()?.trim().parse().ok()?;
-    (2..=SEEDS).contains(&needed).then(|| needed - 1)
+    let row = table.lines().rfind(|row| row.starts_with(&start));
+    let counts = row.and_then(|row| row.rsplit('|').nth(1)).unwrap_or_default();
+    let seed = |(needed, first): (&str, u64)| {
+        let needed: u64 = needed.trim().parse().ok()?;
+        (1..=SEEDS).contains(&needed).then(|| first + needed - 1)
+    };
+    counts.split(',').zip(STARTS).filter_map(seed).collect()
 }
 
 /// Runs seeds until the canary is caught. Prints each seed before it runs, so that the parent
@@ -88,11 +92,11 @@ struct Outcome {
 }
 
 /// Runs a canary in a worker process, and reads its output.
-fn run_worker(canary: &Canary, first: u64, likely: Option<u64>) -> std::io::Result<Outcome> {
+fn run_worker(canary: &Canary, first: u64, likely: &[u64]) -> std::io::Result<Outcome> {
     let start = Instant::now();
     let mut child = Command::new(std::env::current_exe()?)
         .args([canary.id, "--worker", &first.to_string()])
-        .args(likely.map(|seed| format!("--likely={seed}")))
+        .args(likely.iter().map(|seed| format!("--likely={seed}")))
         .stdin(Stdio::null())
         .stdout(Stdio::piped())
         .stderr(Stdio::null())
@@ -131,7 +135,7 @@ fn report(canaries: &[&Canary], starts: &[u64], table: &str, jobs: usize) -> Exi
             scope.spawn(|| {
                 while let Some((place, start)) = tasks.get(next.fetch_add(1, Ordering::Relaxed)) {
                     let canary = canaries[*place];
-                    let outcome = run_worker(canary, *start, recorded_seed(table, canary));
+                    let outcome = run_worker(canary, *start, &recorded_seeds(table, canary));
                     let outcome = outcome.unwrap_or_else(|error| Outcome {
                         caught: None,
                         message: format!("cannot run the worker: {error}"),
