@@ -287,8 +287,8 @@ impl Plan {
             // Excluded: a clock that stops with its node. QUIC, the log and the gateway use the
             // clock of the runtime, which all nodes share.
             FaultKind::Freeze,
-            // Excluded: a slow state machine. With it, `virtual --wide 4` misses an event for a cause
-            // that is not known yet. `tests/tests/simulated/slow_services.rs` has its scenarios.
+            // Excluded: a slow state machine. With it, `virtual --wide 4` misses an event, and
+            // the cause is not known yet. The test `slow_services` has its scenarios.
             FaultKind::SlowStateMachine,
             // Excluded: quiet hours. The shared clock cannot skip an hour, and its heartbeats would
             // cost as much as hundreds of runs.
