@@ -36,7 +36,7 @@
 /// - `snapshot` and `restore` can be forwarded only by a tuple struct with one field, which serde
 ///   must encode as that field. A wrapper with further fields names both. Their defaults encode the
 ///   whole wrapper with serde, without the `snapshot` and `restore` of the inner service.
-/// - A wrapper whose state, commands or replies have other types also names `migrate`.
+/// - A wrapper with other types of state, commands or replies also names `migrate`.
 /// - `ENCODING`, `STREAMS_SNAPSHOTS` and the deprecated hooks cannot be named. With its own
 ///   `snapshot` or `restore`, a wrapper has the default of `STREAMS_SNAPSHOTS`.
 /// - `with_newest` is never forwarded, because a node would then run the inner service without the

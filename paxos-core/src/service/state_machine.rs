@@ -194,7 +194,7 @@ pub trait StateMachine: Default + Serialize + DeserializeOwned + Send + 'static 
         true
     }
 
-    /// Answers a query whose answer depends on the caller, such as a list of its own items.
+    /// Answers a query that depends on the caller, such as a list of its own items.
     /// Default: calls [`query_at`](Self::query_at).
     fn query_for(&self, caller: AccessContext<'_>, now: Time, query: Self::Query) -> Self::Answer {
         let _ = caller;
@@ -333,32 +333,32 @@ pub trait StateMachine: Default + Serialize + DeserializeOwned + Send + 'static 
     // Items for older releases
 
     /// Converts bytes that release 24bdc03 stored into the form of version 1 of the service; `None`
-    /// if they cannot be decoded. Only a service whose types have changed since then needs this:
+    /// if they cannot be decoded. A service needs this only if its types have changed since:
     /// see [`migrated::convert`](crate::extension::migrated::convert). Default: keeps the bytes.
     fn migrate(part: StoredPart, bytes: &[u8]) -> Option<Vec<u8>> {
         let _ = part;
         Some(bytes.to_vec())
     }
 
-    /// The old name of [`next_deadline`](Self::next_deadline), whose default calls it.
+    /// The old name of [`next_deadline`](Self::next_deadline). Its default calls this.
     #[deprecated(note = "use `next_deadline`")]
     fn due(&self) -> Option<Time> {
         None
     }
 
-    /// The old name of [`on_timer`](Self::on_timer), whose default calls it.
+    /// The old name of [`on_timer`](Self::on_timer). Its default calls this.
     #[deprecated(note = "use `on_timer`")]
     fn wake(&mut self, context: &mut Context<'_>) {
         let _ = context;
     }
 
-    /// The old name of [`on_session_end`](Self::on_session_end), whose default calls it.
+    /// The old name of [`on_session_end`](Self::on_session_end). Its default calls this.
     #[deprecated(note = "use `on_session_end`")]
     fn ended(&mut self, context: &mut Context<'_>, session: SessionId) {
         let _ = (context, session);
     }
 
-    /// The old name of [`on_leader_change`](Self::on_leader_change), whose default calls it.
+    /// The old name of [`on_leader_change`](Self::on_leader_change). Its default calls this.
     #[deprecated(note = "use `on_leader_change`")]
     fn led(&mut self, context: &mut Context<'_>) {
         let _ = context;
@@ -422,7 +422,7 @@ pub trait StateMachine: Default + Serialize + DeserializeOwned + Send + 'static 
         self.allows(context.caller(), Access::Command(command))
     }
 
-    /// The database of a service whose state is not in memory. Only `paxos_actors::OnDisk` has one.
+    /// The database of a service that keeps its state on disk. Only `paxos_actors::OnDisk` has one.
     /// A node needs it to open, commit and export the database.
     #[doc(hidden)]
     fn external_state(&mut self) -> Option<&mut dyn Any> {
