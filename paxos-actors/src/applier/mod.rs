@@ -155,7 +155,7 @@ impl Applier {
     /// If the store fails.
     pub fn save_if_due(&mut self, host: &mut dyn ApplyHost) -> Result<(), ApplyError> {
         self.report_new_drops(host);
-        // The snapshot store needs their memory for its replay.
+        // The snapshot store needs the memory of fetched states that the log has overtaken.
         if !self.fetched.is_empty() {
             self.remove_fetched(host);
         }
@@ -306,7 +306,7 @@ impl Applier {
         host.send(ApplyOutput::Upkeep(UpkeepInput::Keys(Box::new(usage))));
     }
 
-    /// After a fork, values are discarded and need no admission.
+    /// After a fork, values are discarded, so the gate is not asked.
     fn may_continue(&mut self, host: &mut dyn ApplyHost) -> Result<bool, ApplyError> {
         match self.held.first() {
             None => Ok(false),
@@ -365,8 +365,9 @@ impl Applier {
         Ok(ApplyStep::Restored(next))
     }
 
-    /// A replica that awaits a verdict or a seal must let its learner continue, so it evicts its
-    /// values. In any other wait they fill the queue, or the log would fill the disk.
+    /// A replica that waits for a later log entry about a failed command must let its learner
+    /// continue, so it evicts its values. In any other wait they count towards the queue and stop
+    /// the learner, because the log would otherwise fill the disk.
     fn limit_held(&mut self, host: &mut dyn ApplyHost) {
         let awaits_entry =
             self.runner.gate().wait(host.now()).is_some() && host.store().has_room(&*self.replica);

@@ -17,7 +17,7 @@ use crate::runtime::messages::PooledAnswers;
 use crate::runtime::router::SharedRouter;
 use crate::runtime::snapshot_status::ExportStatus;
 
-/// The same store for the three actors that depend on it.
+/// What the apply actor, the snapshot store and the gateway each need of the node's store.
 pub(super) struct ChosenStore {
     pub(super) for_apply: Box<dyn NodeStore>,
     pub(super) for_snapshots: Arc<dyn SnapshotKind>,

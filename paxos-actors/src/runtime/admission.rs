@@ -16,8 +16,8 @@ pub struct QueueLimits {
     /// Beyond this many bytes that wait for the state machine, the node drops messages to its
     /// learner, and fetches the values when the state machine has caught up. Beyond half of it,
     /// queries and watchers are answered "busy". The leader's own commands are limited by its
-    /// batches in flight. Values that wait for a verdict or a seal do not count: the learner must
-    /// receive that entry, which follows them.
+    /// batches in flight. Values that wait for a log entry about a failed command do not count: the
+    /// learner must receive that entry, which follows them.
     pub apply_queue: usize,
     /// A node with a full disk keeps this many bytes of values without a snapshot, whether they are
     /// applied or wait. Beyond that, it learns no more values until there is space.

@@ -231,8 +231,8 @@ impl Router {
         }
     }
 
-    /// Like [`Router::send_to_state_machine`], for a request of a client. If the queue of the state
-    /// machine is too full, returns the request.
+    /// Sends a request of a client to the state machine. Returns the request if the node has no
+    /// replica, the replica is stuck, or its queue is over half full.
     pub fn try_send_to_state_machine(&self, request: ApplyInput) -> Result<(), ApplyInput> {
         if self.state_with_room().is_none() {
             return Err(request);
@@ -241,7 +241,8 @@ impl Router {
         Ok(())
     }
 
-    /// Like [`Router::try_send_to_state_machine`]. Returns whether the queries were sent.
+    /// Sends queries to the state machine. Returns false if the node has no replica, the replica is
+    /// stuck, or its queue is over half full.
     pub fn try_send_queries(&self, queries: QueryGroup) -> bool {
         let Some(state) = self.state_with_room() else { return false };
         self.backpressure.apply_queue().add(queries.size());

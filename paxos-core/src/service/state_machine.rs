@@ -181,8 +181,8 @@ pub trait StateMachine: Default + Serialize + DeserializeOwned + Send + 'static 
     /// It decides a command directly before [`apply`](Self::apply), a query in the state that
     /// answers it, and a watch whenever events are delivered. A denied caller gets no reason.
     ///
-    /// Like `apply`, it must be deterministic and quick, and must not panic. A new or changed rule
-    /// needs a higher [`VERSION`](Self::VERSION), and must decide as before while
+    /// Every replica runs it, so it must be deterministic and quick, and must not panic. A new or
+    /// changed rule needs a higher [`VERSION`](Self::VERSION), and must decide as before while
     /// [`AccessContext::version`] is lower. A wrapper that does not
     /// [forward](crate::forward_state_machine) this method admits every caller.
     fn allows(

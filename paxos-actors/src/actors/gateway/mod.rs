@@ -61,8 +61,8 @@ pub use crate::compat::in_gateway::*;
 /// The name of this module in the log and in `RUST_LOG`.
 const LOG_TARGET: &str = "paxos_actors::gateway";
 
-/// After a round for several reads, the next one waits for this many turns of the runtime. No turn
-/// begins after `GATHERING_MAX`, because commands can keep the thread busy too.
+/// After a round for several reads, the gateway yields to the other tasks this many times. It stops
+/// after `GATHERING_MAX`, because commands can keep the thread busy too.
 const GATHERING_TURNS: usize = 12;
 const GATHERING_MAX: Duration = Duration::from_millis(2);
 
@@ -172,7 +172,8 @@ impl GatewayActor {
     fn gather_reads(&self, context: &mut Context<Self>) {
         let clock = self.router.clock.clone();
         let end = clock.now().after(GATHERING_MAX);
-        // Within the actor, each input would end a turn.
+        // A separate task counts the yields. The actor polls its own futures after each input, so
+        // there they would be over before the thread has read its socket.
         let turns = actix_rt::spawn(async move {
             for _ in (0..GATHERING_TURNS).take_while(|_| clock.now() < end) {
                 tokio::task::yield_now().await;

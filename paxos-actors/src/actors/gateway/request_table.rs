@@ -205,12 +205,14 @@ impl RequestTable {
         self.leader.node()
     }
 
-    /// The same table, for a driver that calls [`RequestTable::end_turn`] when it is needed.
+    /// Delays small batches, so that more commands share a sync. The driver must then call
+    /// [`RequestTable::end_turn`] whenever the table needs it.
     pub(crate) fn with_batch_delay(self) -> Self {
         RequestTable { batch_delay: Some(BatchDelay::default()), ..self }
     }
 
-    /// The same table, for a driver that calls [`RequestTable::guard_requests`].
+    /// Lets leadership transfers wait until the driver has checked them with
+    /// [`RequestTable::guard_requests`].
     pub(crate) fn with_guarded_transfers(mut self) -> Self {
         self.transfers.are_guarded = true;
         self
@@ -575,7 +577,8 @@ impl RequestTable {
             self.start_reads(now, leader);
         } else if !self.relays.is_paused(now) {
             if self.remote_replicas.is_none() {
-                // As in `relay`, the requests of peers are not passed on.
+                // Queries of peers are refused. Two gateways that each take the other for the
+                // leader would pass them back and forth.
                 for pending in self.queues.remove_queries(Pending::is_from_peer) {
                     self.finish(pending, Response::Refused(Refused::Busy));
                 }
@@ -667,10 +670,10 @@ impl RequestTable {
         });
     }
 
-    /// Relays the waiting requests to the leader; reads only if this node has no state, or on a
-    /// detour. Admins must ask the leader themselves. Requests that a peer relayed here are
-    /// refused. Otherwise, two gateways that each take the other for the leader would relay them
-    /// back and forth.
+    /// Relays the waiting requests to the leader; reads only if this node has no state, or is busy
+    /// with a snapshot. Admins must ask the leader themselves. Requests that a peer relayed here
+    /// are refused. Otherwise, two gateways that each take the other for the leader would relay
+    /// them back and forth.
     fn relay(&mut self, now: Time, leader: NodeId) {
         let is_stateless = self.remote_replicas.is_some();
         let mut queries =

@@ -52,7 +52,7 @@ impl Cluster {
         Self::planned(voters, 1, |plan| plan)
     }
 
-    /// The same cluster with a seed and a changed plan.
+    /// A cluster of voters without faults. `change` adjusts the plan of this seed.
     pub fn planned(voters: u64, seed: u64, change: impl FnOnce(Plan) -> Plan) -> Self {
         let without_faults = |plan: Plan| Plan {
             clients: 4,

@@ -94,7 +94,7 @@ impl Plan {
         self.failing_commands.is_none_or(|failing| failing.without_consent != Some(node))
     }
 
-    /// The same cluster in a short run with failing commands.
+    /// Shortens the run, and adds commands at which programs fail.
     pub fn with_failing_commands(mut self) -> Self {
         let mut random = Random::new(self.adaptation.seed.rotate_left(8));
         let node = NodeId(1 + random.below(self.membership.members.len() as u64));

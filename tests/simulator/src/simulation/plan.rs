@@ -289,7 +289,7 @@ impl Plan {
         }
     }
 
-    /// The same plan with at least three nodes and with loss, duplication, reordering and crashes.
+    /// Uses at least three nodes, and adds loss, duplication, reordering and crashes.
     pub fn with_usual_faults(self) -> Self {
         let interval = self.fault_period / 6;
         let mut plan = if self.membership.members.len() < 3 { self.of_voters(3) } else { self };
@@ -301,7 +301,7 @@ impl Plan {
         Plan { loss, duplication, reordering: at_least_30(plan.reordering), ..plan }
     }
 
-    /// The same plan with the [`Adaptation`] that its seed determines.
+    /// Uses the [`Adaptation`] that its seed determines.
     pub fn with_adaptation(mut self) -> Self {
         self.adaptation =
             Adaptation::draw(self.adaptation.seed, self.framework, self.mixed_frameworks);
@@ -311,7 +311,7 @@ impl Plan {
         }
     }
 
-    /// The same plan on measured links with round trips from 0.2 ms up to this one.
+    /// Uses measured links with round trips from 0.2 ms up to this one.
     pub fn with_links_up_to(mut self, round_trip: Duration) -> Self {
         self.adaptation.round_trip_max = Some(round_trip);
         self.framework = self.framework.max(FrameworkVersion::V2);
@@ -338,13 +338,13 @@ impl Plan {
         round_trip.saturating_mul(u32::try_from(round_trips).unwrap_or(u32::MAX))
     }
 
-    /// The same plan with very slow disks and no other faults than reordering.
+    /// Uses very slow disks and no other faults than reordering.
     pub fn with_slow_disks(self) -> Self {
         let plan = self.with_usual_faults().only_reordering();
         Plan { sync: Duration::from_secs(1), operations: 3, clients: 2, reordering: 20, ..plan }
     }
 
-    /// The same plan with reordered messages and no other faults.
+    /// Uses reordered messages and no other faults.
     pub fn only_reordering(self) -> Self {
         let faults = BTreeMap::new();
         Plan {
@@ -358,13 +358,13 @@ impl Plan {
         }
     }
 
-    /// The same plan on a network that loses messages to this node only, and without other faults.
+    /// Uses a network that loses messages to this node only, and no other faults.
     pub fn with_loss_to(self, node: NodeId, per_mille: u64) -> Self {
         let loss_to = BTreeMap::from([(node, per_mille)]);
         Plan { loss: 0, loss_to, faults: BTreeMap::new(), ..self }
     }
 
-    /// The same plan with `count` voters and majority quorums.
+    /// Uses `count` voters and majority quorums.
     pub fn of_voters(self, count: u64) -> Self {
         let addresses = (1..=count).map(|id| (NodeId(id), format!("n{id}:1")));
         let Membership { alpha, lease, drift_ppm, service_version, .. } = self.membership;
@@ -375,20 +375,20 @@ impl Plan {
         Plan { membership, ..self }
     }
 
-    /// The same plan with these numbers of witnesses and learners, and with majority quorums.
+    /// Uses these numbers of witnesses and learners, and majority quorums.
     pub fn with_separate_roles(self, witnesses: u64, learners: u64) -> Self {
         let mut plan = self.of_voters(witnesses);
         separate_roles(&mut plan.membership, learners);
         plan
     }
 
-    /// The same plan with another window size.
+    /// Uses another window size.
     pub fn with_window(mut self, alpha: u64) -> Self {
         self.membership.alpha = alpha.max(1);
         self
     }
 
-    /// The same plan with leases of this length and this maximum difference between the rates of
+    /// Uses leases of this length and this maximum difference between the rates of
     /// two clocks, in parts per million.
     pub fn with_lease(mut self, lease: Duration, drift_ppm: u64) -> Self {
         self.membership.lease = lease;
@@ -396,7 +396,7 @@ impl Plan {
         self
     }
 
-    /// The same plan with another election policy.
+    /// Uses another election policy.
     pub fn with_policy(mut self, policy: &ElectionPolicy) -> Self {
         self.settings.election.policy = *policy;
         self

@@ -22,7 +22,7 @@ pub struct QueueCounts {
 }
 
 impl Plan {
-    /// The same plan. For half of the seeds, each limit of a queue allows about 2, 8 or 32 values.
+    /// In half of the seeds, limits each queue to about 2, 8 or 32 values, so nodes drop messages.
     pub fn with_small_queues(self) -> Self {
         let mut random = Random::new(self.adaptation.seed.rotate_left(40));
         if random.below(2) == 0 {

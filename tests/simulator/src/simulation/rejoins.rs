@@ -34,7 +34,7 @@ pub(super) struct Rejoins {
 }
 
 impl Plan {
-    /// The same plan with frequent losses of disks. A node with a lost or damaged disk rejoins.
+    /// Adds frequent losses of disks. A node with a lost or damaged disk rejoins.
     pub fn with_rejoins(self) -> Self {
         let mut plan = self.with_usual_faults();
         let rate = FaultRate { interval: plan.fault_period / 12, duration: Duration::ZERO };

@@ -53,7 +53,7 @@ pub struct LoggedCommand {
 }
 
 impl Plan {
-    /// The same plan with clients of this service. The seed determines its first version.
+    /// Lets the clients use this service. The seed determines its first version.
     pub fn with_service(mut self, service: Service) -> Self {
         self.service = service;
         if service == Service::Sum {
@@ -71,7 +71,7 @@ impl Plan {
         if random.below(FORGETS_ROOMS_ONE_IN) == 0 { self.with_forgotten_rooms() } else { self }
     }
 
-    /// The same plan of the chat, with enough deletions that it forgets rooms.
+    /// Adds so many deletions that the chat forgets rooms.
     pub fn with_forgotten_rooms(mut self) -> Self {
         self.membership.service_version = self.membership.service_version.max(2);
         Plan { forgets_rooms: true, ..self }
