@@ -108,7 +108,7 @@ impl Applier {
         if let Effect::Apply { slot, value } = &effect
             && !host.has_stopped()
         {
-            self.runner.stored().update(|gate| gate.on_chosen(*slot, value))?;
+            self.runner.on_chosen(*slot, value)?;
         }
         self.held.push(effect);
         Ok(())

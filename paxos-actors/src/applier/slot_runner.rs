@@ -8,7 +8,7 @@ use paxos_net::FailedCommand;
 
 use super::host::ApplyHost;
 use crate::log::stored_gate::StoredGate;
-use crate::log::{Disk, OpenError};
+use crate::log::{Disk, DiskError, OpenError};
 use crate::runtime::failure_reports::{FailureReports, LOG_TARGET};
 use crate::runtime::service::{AnyReplica, ApplyError, SlotWatch};
 
@@ -46,6 +46,11 @@ impl SlotRunner {
 
     pub(super) fn failed_command(&mut self, place: CommandPlace) -> Option<FailedCommand> {
         self.reports.read(place)
+    }
+
+    /// Shows a chosen value to the gate, because it may decide about a command of an earlier slot.
+    pub(super) fn on_chosen(&mut self, slot: Slot, value: &Value) -> Result<(), DiskError> {
+        self.stored.update(|gate| gate.on_chosen(slot, value))
     }
 
     /// The replica continues with this stored or fetched state.

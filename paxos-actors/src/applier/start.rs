@@ -78,11 +78,10 @@ impl Applier {
         recovered: &Recovered,
         forks: &ForkCheck,
     ) -> Result<(), DiskError> {
-        let stored = self.runner.stored();
         let Some(log) = self.log.as_mut().filter(|_| is_evicted(recovered)) else {
             let chosen = learner.chosen(self.replica.next());
             for (slot, value) in chosen.filter(|(slot, _)| forks.replays(*slot)) {
-                stored.update(|gate| gate.on_chosen(slot, value))?;
+                self.runner.on_chosen(slot, value)?;
                 self.held.push(Effect::Apply { slot, value: value.clone() });
             }
             return Ok(());
@@ -91,7 +90,7 @@ impl Applier {
             && !page.is_empty()
         {
             for (slot, value) in page.into_iter().filter(|(slot, _)| forks.replays(*slot)) {
-                stored.update(|gate| gate.on_chosen(slot, &value))?;
+                self.runner.on_chosen(slot, &value)?;
                 self.held.push_logged(slot, value);
             }
         }
