@@ -212,6 +212,8 @@ impl ApplyActor {
             self.run_steps(&mut batches)?;
         }
         self.applier.settle(&mut self.node);
+        // The queries that follow can be slow, and the router admits further values meanwhile.
+        self.publish_backlog();
         Ok(batches)
     }
 
