@@ -12,6 +12,7 @@ use super::GraphConfig;
 use super::recovery::Run;
 use crate::config::gateway_options::GatewayOptions;
 use crate::config::settings::TimerMode;
+use crate::runtime::admission::QueueLimits;
 
 pub(super) fn acceptor(config: &GraphConfig, run: &Run, now: Time) -> Acceptor {
     roles(config, run).acceptor(AcceptorOptions::default(), &run.recovered, run.lease, now)
@@ -99,5 +100,6 @@ fn roles<'a>(config: &GraphConfig, run: &'a Run) -> RoleAssembly<'a> {
         hosted: run.hosted,
         genesis: &run.genesis,
         memory_bytes: run.memory_bytes,
+        log_queue_bytes: QueueLimits::DEFAULT.log_queue,
     }
 }

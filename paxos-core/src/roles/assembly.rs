@@ -24,6 +24,8 @@ pub struct RoleAssembly<'a> {
     pub genesis: &'a Membership,
     /// The bytes of old values that a role keeps in memory; `None`: all.
     pub memory_bytes: Option<usize>,
+    /// A node drops an `Accept` if more than this many bytes wait for its log.
+    pub log_queue_bytes: usize,
 }
 
 impl RoleAssembly<'_> {
@@ -50,9 +52,13 @@ impl RoleAssembly<'_> {
         // The votes in flight must fit into the memory of an acceptor. Otherwise each repeated
         // `Accept` is written again, and evicts the vote that is repeated next.
         let reported_bytes_max = self.memory_bytes.map(|bytes| bytes / 2);
+        // They must also fit into its log queue, beside its other writes. Otherwise even an idle
+        // acceptor drops a part of each window, and the cluster runs at the pace of the repeats.
+        let in_flight_bytes_max = self.log_queue_bytes / 2;
         Proposer::new(self.me, self.incarnation, options, self.first_configurations())
             .with_early_batches()
             .with_reported_bytes_max(reported_bytes_max)
+            .with_in_flight_bytes_max(in_flight_bytes_max)
     }
 
     /// `service_version` is the version of the service that the node offers.

@@ -13,6 +13,7 @@ mod forwarding;
 mod golden;
 mod granted_leases;
 mod hooks;
+mod in_flight;
 mod late_batches;
 mod learner;
 mod lease_length;

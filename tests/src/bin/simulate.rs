@@ -35,10 +35,6 @@ struct Arguments {
     #[arg(long)]
     eviction: bool,
 
-    /// In half of the seeds, limit the queues of each node to a few values
-    #[arg(long)]
-    small_queues: bool,
-
     #[command(flatten)]
     seeds: SeedArguments,
 }
@@ -60,15 +56,8 @@ enum Kind {
 }
 
 fn main() -> ExitCode {
-    let Arguments {
-        seeds,
-        service,
-        mixed_frameworks,
-        rejoins,
-        failing_commands,
-        eviction,
-        small_queues,
-    } = Arguments::parse();
+    let Arguments { seeds, service, mixed_frameworks, rejoins, failing_commands, eviction } =
+        Arguments::parse();
     let kind = if mixed_frameworks {
         Kind::MixedFrameworks
     } else if rejoins {
@@ -76,7 +65,7 @@ fn main() -> ExitCode {
     } else {
         service
     };
-    let runs = Simulations::new(kind, failing_commands, eviction, small_queues);
+    let runs = Simulations::new(kind, failing_commands, eviction);
     match seeds.seed {
         Some(seed) => run_one(seed, &runs),
         None => run_range(&runs, seeds),
@@ -88,17 +77,11 @@ struct Simulations {
     kind: Kind,
     has_failing_commands: bool,
     has_eviction: bool,
-    has_small_queues: bool,
     arguments: Vec<&'static str>,
 }
 
 impl Simulations {
-    fn new(
-        kind: Kind,
-        has_failing_commands: bool,
-        has_eviction: bool,
-        has_small_queues: bool,
-    ) -> Self {
+    fn new(kind: Kind, has_failing_commands: bool, has_eviction: bool) -> Self {
         let mut arguments = match kind {
             Kind::Sum => vec![],
             Kind::Counter => vec!["--service", "counter"],
@@ -113,10 +96,7 @@ impl Simulations {
         if has_eviction {
             arguments.push("--eviction");
         }
-        if has_small_queues {
-            arguments.push("--small-queues");
-        }
-        Simulations { kind, has_failing_commands, has_eviction, has_small_queues, arguments }
+        Simulations { kind, has_failing_commands, has_eviction, arguments }
     }
 
     fn change(&self, plan: Plan) -> Plan {
@@ -133,7 +113,7 @@ impl Simulations {
         } else {
             plan.with_adaptation().with_retained_log().with_late_faults()
         };
-        let plan = if self.has_small_queues { plan.with_small_queues() } else { plan };
+        let plan = plan.with_small_queues();
         if self.has_eviction { plan.with_eviction() } else { plan }
     }
 }

@@ -13,6 +13,10 @@ use crate::protocol::round_id::RoundId;
 use crate::protocol::value::Value;
 use crate::roles::lease::HeldLease;
 
+/// What a slot needs in the log queue of an acceptor besides its value: the record of the vote, the
+/// answer, and the record of the choice.
+const SLOT_BYTES: usize = 96;
+
 /// The state of a proposer under one ballot, from the start of its campaign until it gives the
 /// ballot up.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -174,6 +178,11 @@ impl LeaderState {
         let waiting = self.reported.range(self.next_to_propose.min(end)..end);
         let in_flight = self.in_flight.range(..end).map(|(_, flight)| &flight.value);
         waiting.map(|(_, (_, value))| value).chain(in_flight).map(Value::size).sum()
+    }
+
+    /// The bytes that the slots in flight need in the log queue of an acceptor.
+    pub(crate) fn in_flight_bytes(&self) -> usize {
+        self.in_flight.values().map(|flight| flight.value.size() + SLOT_BYTES).sum()
     }
 
     /// Whether a phase 1 quorum has promised, each acceptor with at least one page.

@@ -124,6 +124,10 @@ pub struct Proposer {
     /// before it are not chosen yet.
     #[serde(default)]
     reported_bytes_max: Option<usize>,
+    /// A further slot is proposed only while the slots in flight need at most this many bytes in
+    /// the log queue of an acceptor.
+    #[serde(default)]
+    in_flight_bytes_max: Option<usize>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -178,6 +182,7 @@ impl Proposer {
             has_early_batches: false,
             announces_dates: false,
             reported_bytes_max: None,
+            in_flight_bytes_max: None,
         }
     }
 
@@ -193,6 +198,10 @@ impl Proposer {
 
     pub(crate) fn with_reported_bytes_max(self, reported_bytes_max: Option<usize>) -> Self {
         Proposer { reported_bytes_max, ..self }
+    }
+
+    pub(crate) fn with_in_flight_bytes_max(self, bytes: usize) -> Self {
+        Proposer { in_flight_bytes_max: Some(bytes), ..self }
     }
 
     fn send(&self, to: NodeId, message: AcceptorMessage) -> Effect {
@@ -292,7 +301,10 @@ impl Proposer {
         let window = self.next..end;
         let mut slot = leadership.next_to_propose.max(self.next).max(leadership.trimmed);
         let mut accepts = Vec::new();
-        while window.contains(&slot) && leadership.in_flight.len() < self.options.in_flight_max {
+        while window.contains(&slot)
+            && leadership.in_flight.len() < self.options.in_flight_max
+            && self.in_flight_bytes_max.is_none_or(|max| leadership.in_flight_bytes() <= max)
+        {
             let quorums = &self.configurations.at(slot).quorums;
             if !leadership.has_reported(slot, quorums) {
                 break;

@@ -317,7 +317,9 @@ impl Running {
         let configurations =
             membership_status.as_ref().map_or_else(initial, |status| status.configurations.clone());
         let hosted = HostedRoles::of(me, host.role, &configurations);
-        let roles = RoleAssembly { me, incarnation, hosted, genesis, memory_bytes };
+        let log_queue_bytes = plan.queue_limits.log_queue;
+        let roles =
+            RoleAssembly { me, incarnation, hosted, genesis, memory_bytes, log_queue_bytes };
         let retains = hosted.learns && host.release > FrameworkVersion::V1;
         let chosen_reader = plan.retains_for_state.filter(|_| retains).and_then(|bytes| {
             log.retained().set_state(bytes, 0);
