@@ -44,13 +44,13 @@ impl Followers {
         self.tasks.spawn(follow(watcher, received, name, trace));
     }
 
-    /// Whether each client has received the last sum, or all events up to `slot`, in which the sum
-    /// was read.
-    pub fn reached(&self, slot: Slot, sum: u64) -> bool {
+    /// Whether each client has received the last sum, or has passed all slots below `next`, which
+    /// have led to that sum.
+    pub fn reached(&self, next: Slot, sum: u64) -> bool {
         self.received.iter().all(|received| {
             let received = received.lock();
             let last = received.sums.last_key_value().map_or(0, |(_, last)| *last);
-            received.violation.is_some() || last == sum || received.end.slot >= slot
+            received.violation.is_some() || last == sum || received.end.slot >= next
         })
     }
 
@@ -161,5 +161,20 @@ async fn follow(mut watcher: Watcher, received: Arc<Mutex<Received>>, name: Stri
             }
         }
         received.end = watcher.after();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_run_waits_for_the_event_of_its_last_slot() {
+        let received = Arc::new(Mutex::new(Received::default()));
+        let followers = Followers { received: vec![received.clone()], ..Followers::default() };
+        received.lock().end = Position::start_of(Slot(5));
+        assert!(!followers.reached(Slot(6), 107));
+        received.lock().end = Position::start_of(Slot(6));
+        assert!(followers.reached(Slot(6), 107));
     }
 }

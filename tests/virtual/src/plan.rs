@@ -26,7 +26,7 @@ pub enum PlanKind {
     Local,
     /// Faults, on the links of a [`Geography`].
     Wide,
-    /// The same links without faults. There must be no election, and bytes are bounded.
+    /// Wide links without faults. There must be no election, and bytes are bounded.
     WideWithoutFaults,
 }
 
@@ -287,9 +287,6 @@ impl Plan {
             // Excluded: a clock that stops with its node. QUIC, the log and the gateway use the
             // clock of the runtime, which all nodes share.
             FaultKind::Freeze,
-            // Excluded: a slow state machine. With it, `virtual --wide 4` misses an event, and
-            // the cause is not known yet. The test `slow_services` has its scenarios.
-            FaultKind::SlowStateMachine,
             // Excluded: quiet hours. The shared clock cannot skip an hour, and its heartbeats would
             // cost as much as hundreds of runs.
             FaultKind::QuietHours,

@@ -108,8 +108,8 @@ async fn run_plan(
         while timeout(CHECK_INTERVAL, clients.wait()).await.is_err() {
             cluster.check().await?;
         }
-        let (slot, sum) = check_agreement(&mut cluster, report).await?;
-        while !followers.reached(slot, sum) {
+        let (next, sum) = check_agreement(&mut cluster, report).await?;
+        while !followers.reached(next, sum) {
             sleep(CHECK_INTERVAL).await;
         }
         Ok::<_, String>(())
@@ -187,6 +187,7 @@ async fn run_without_faults(
 }
 
 /// Checks that all replicas with intact disks return the same value once they have caught up.
+/// Returns the first slot that this value does not contain, and the value.
 ///
 /// A command with an unknown outcome can still run after its client has finished. If the value of
 /// the cluster changes meanwhile, the comparison begins again.
@@ -203,7 +204,7 @@ async fn check_agreement(
         }
         report.late_changes += 1;
     }
-    Ok((Slot(next.0 - 1), value))
+    Ok((next, value))
 }
 
 /// The value of the cluster, and the first slot that it does not contain.
