@@ -11,7 +11,8 @@ use paxos_core::{
 use paxos_machines::partitions;
 
 use super::events::Event;
-use super::node::{CLUSTER, Host, ROLE_KINDS, Running};
+use super::host::{CLUSTER, Host};
+use super::node::{ROLE_KINDS, Running};
 use super::old_disks::point_of;
 use super::plan::FaultKind;
 use super::situations::Situation;

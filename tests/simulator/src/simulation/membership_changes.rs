@@ -11,7 +11,7 @@ use paxos_core::{
 use super::clock::Clock;
 use super::events::Event;
 use super::faults::StopKind;
-use super::node::Host;
+use super::host::Host;
 use super::plan::FaultKind;
 use super::situations::Situation;
 use super::world::World;

@@ -1,28 +1,23 @@
-//! A simulated node: its disk, its clock and, while it runs, its roles and the production log.
+//! The process of a simulated node: its roles, its replica and the production log.
 
 use std::collections::{BTreeSet, VecDeque};
-use std::sync::{Arc, LazyLock};
+use std::sync::LazyLock;
 use std::time::Duration;
 
-use parking_lot::{Mutex, MutexGuard};
-use paxos_actors::internal::{Applier, OpenedGate, open_log, queued_size};
-use paxos_actors::log::{
-    self, ChosenReader, DataIdentity, DiskSpace, Log, LogError, LogOptions, MemoryDisk,
-    RetainedLog, Snapshots,
-};
+use paxos_actors::internal::{Applier, queued_size};
+use paxos_actors::log::{ChosenReader, DiskSpace, Log, LogError, RetainedLog, Snapshots};
 use paxos_actors::messages::ApplyInput;
-use paxos_core::internal::{CommandPlace, GateOptions, RoleAssembly, plan_drops, untrimmed_slots};
-use paxos_core::upkeep::{ReplicaSummary, UpkeepOptions};
+use paxos_core::internal::{CommandPlace, RoleAssembly, plan_drops, untrimmed_slots};
+use paxos_core::upkeep::ReplicaSummary;
 use paxos_core::{
-    Acceptor, Ballot, ClusterId, Configurations, DivergenceCheck, Effect, Election, Envelope,
-    EventBufferOptions, ExtendedEffect, ExtendedInput, Fork, ForkCheck, FrameworkVersion,
-    HostedRoles, Input, Learner, Life, LocalMessage, MemberRole, MembershipStatus, NodeId, Persist,
-    Proposer, Record, Recovered, Replica, Role, RoleKind, ServiceTypes, Slot, SnapshotSchedule,
-    SnapshotSync, Status, Time, Upkeep, Value,
+    Acceptor, Ballot, Configurations, DivergenceCheck, Effect, Election, Envelope,
+    EventBufferOptions, ExtendedEffect, ExtendedInput, ForkCheck, FrameworkVersion, HostedRoles,
+    Input, Learner, LocalMessage, MembershipStatus, NodeId, Persist, Proposer, Record, Recovered,
+    Replica, Role, RoleKind, Slot, SnapshotSchedule, SnapshotSync, Status, Time, Upkeep, Value,
 };
 
 use super::apply_host::{ReplicaOutput, typed, typed_mut};
-use super::clock::Clock;
+use super::host::Host;
 use super::node_eviction::NodeEviction;
 use super::plan::Plan;
 use super::planted_bug::{AnyRole, PlantedBug};
@@ -33,151 +28,11 @@ use super::upkeep::UpkeepDriver;
 use crate::checkers::dates::{DateLag, Dates};
 use crate::checkers::leader_reports::LeaderReports;
 
-/// The id of the simulated cluster.
-pub const CLUSTER: ClusterId = ClusterId(7);
-const SEGMENT: u64 = 32 << 10;
-
 /// Maximum number of events that a node keeps. It is low, so that slow watchers miss some.
 const EVENTS_MAX: usize = 12;
 
 /// Computed once, because it traces all types of the services.
 static FAMILY: LazyLock<u64> = LazyLock::new(Replica::<Services>::family);
-static TYPES: LazyLock<ServiceTypes> = LazyLock::new(Replica::<Services>::types);
-
-/// A call into the service counts as blocked after this time. It is short, so that some do.
-pub(super) const BLOCKED_AFTER: Duration = Duration::from_secs(1);
-
-/// The parts of a node that survive a restart.
-#[derive(Debug)]
-pub struct Host {
-    /// The node.
-    pub me: NodeId,
-    /// The role with which it was added.
-    pub role: MemberRole,
-    /// The life of its disk.
-    pub life: Life,
-    /// Its disk.
-    pub disk: Arc<Mutex<MemoryDisk>>,
-    /// Its clock.
-    pub clock: Clock,
-    /// The state that follows from all records synced so far.
-    pub durable: Recovered,
-    /// The length of leases that its acceptor has stored, if any.
-    pub stored_lease: Option<Duration>,
-    /// The forks that it has stored.
-    pub forks: Vec<Fork>,
-    /// The highest version of the service that its program supports; 0 before the first start.
-    pub service_version: u32,
-    /// The highest version of the framework that its program supports.
-    pub release: FrameworkVersion,
-    /// The version that its data directory names.
-    pub format: FrameworkVersion,
-    /// Whether its disk was damaged or erased. The node must then refuse to start.
-    pub damaged: bool,
-    /// Whether the node has stopped permanently, unless it rejoins.
-    pub lost: bool,
-    /// Whether a power loss, a disk fault or an old release may have cost its gate the note.
-    pub may_lack_note: bool,
-    /// The end of its current pause.
-    pub paused_until: Time,
-}
-
-impl Host {
-    /// A host with a formatted disk, for a member of this role.
-    pub fn new(me: NodeId, role: MemberRole, plan: &Plan, clock: Clock) -> Self {
-        let genesis = &plan.membership;
-        let mut disk = MemoryDisk::new().shared();
-        let identity = DataIdentity { cluster: CLUSTER, node: me, genesis: genesis.clone(), role };
-        // Node 2 keeps the frames of earlier releases.
-        let format = if me == NodeId(2) { log::format } else { log::format_for_new_cluster };
-        format(&mut disk, &identity).expect("a new disk has no faults");
-        let durable = Recovered::default();
-        Host {
-            me,
-            role,
-            life: Life::FIRST,
-            disk,
-            clock,
-            durable,
-            stored_lease: None,
-            forks: Vec::new(),
-            service_version: 0,
-            release: FrameworkVersion::V1,
-            format: FrameworkVersion::V1,
-            damaged: false,
-            lost: false,
-            may_lack_note: false,
-            paused_until: Time(0),
-        }
-    }
-
-    /// Its disk, to inject faults.
-    pub fn disk(&self) -> MutexGuard<'_, MemoryDisk> {
-        self.disk.lock()
-    }
-
-    fn upkeep_options(&self, incarnation: u64, plan: &Plan) -> UpkeepOptions {
-        let is_first = self.release == FrameworkVersion::V1;
-        let mut options = UpkeepOptions::new(self.me, incarnation, TYPES.clone());
-        options.stored = self.format;
-        options.offered = self.release;
-        options.initial_lease = plan.membership.lease;
-        options.priority = if is_first { 0 } else { plan.adaptation.priority(self.me) };
-        options.has_fixed_timers = is_first || !plan.adaptation.measures();
-        options.suspect_after = plan.settings.election.suspect_after;
-        options.blocked_after = BLOCKED_AFTER;
-        options
-    }
-
-    /// A witness and the programs of old releases have a gate without a disk.
-    fn open_gate(
-        &self,
-        incarnation: u64,
-        plan: &Plan,
-        bug: &mut dyn PlantedBug,
-    ) -> Result<OpenedGate, String> {
-        let mut options = GateOptions::new(self.me, incarnation);
-        options.consents = plan.consents(self.me);
-        if let Some(failing) = plan.failing_commands {
-            options.retry_after = failing.retry_after;
-        }
-        let has_files = self.role.learns() && self.release >= FrameworkVersion::V4;
-        let disk = if has_files { bug.disk(self.me, &self.disk).for_replica() } else { None };
-        OpenedGate::open(disk, options).map_err(|error| error.to_string())
-    }
-
-    /// Starts the node from its disk. Its replica has not replayed the log yet.
-    ///
-    /// # Errors
-    /// If the log or the snapshots cannot be recovered.
-    pub fn start(
-        &self,
-        plan: &Plan,
-        seed: u64,
-        now: Time,
-        bug: &mut dyn PlantedBug,
-    ) -> Result<(Running, Recovered), String> {
-        // Small segments let a short run retain several.
-        let segment_bytes = plan.retains_for_state.map_or(SEGMENT, |_| SEGMENT / 4);
-        let options = LogOptions { segment_bytes, ..LogOptions::default() };
-        let disk = bug.disk(self.me, &self.disk);
-        let memory_bytes =
-            if self.release > FrameworkVersion::V1 { plan.log_memory_bytes } else { None };
-        let (log, mut recovered, _) = open_log(disk, CLUSTER, self.me, options, memory_bytes)
-            .map_err(|error| error.to_string())?;
-        let snapshot_disk = bug.disk(self.me, &self.disk);
-        let snapshots = Snapshots::open(snapshot_disk, CLUSTER, plan.settings.snapshots.keep)
-            .map_err(|error| error.to_string())?;
-        bug.recovered(self.me, &mut recovered);
-        let now = self.clock.time_at(now);
-        let stored = (log, snapshots, &recovered);
-        let mut running = Running::new(self, stored, plan, seed, now, bug)?;
-        if let Some(eviction) = &mut running.eviction {
-            recovered = eviction.with_values(recovered).map_err(|error| error.to_string())?;
-        }
-        Ok((running, recovered))
-    }
-}
 
 /// Synced records, and the messages that may be sent after the sync.
 pub type CompletedWrite = (Vec<Record>, Vec<Envelope>);
@@ -276,7 +131,7 @@ pub struct Running {
 }
 
 impl Running {
-    fn new(
+    pub(super) fn new(
         host: &Host,
         (log, mut snapshots, recovered): (Log, Snapshots, &Recovered),
         plan: &Plan,

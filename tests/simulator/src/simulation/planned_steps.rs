@@ -10,7 +10,7 @@ use paxos_core::{
 };
 
 use super::cluster::STALL_DETECTION_TIME;
-use super::node::BLOCKED_AFTER;
+use super::host::BLOCKED_AFTER;
 use super::plan::{Plan, Settings};
 use super::upkeep::UpkeepEvent;
 use super::world::World;

@@ -13,7 +13,7 @@ use paxos_core::{
 };
 
 use super::events::Event;
-use super::node::{CLUSTER, Host};
+use super::host::{CLUSTER, Host};
 use super::plan::{FaultKind, FaultRate, Plan};
 use super::world::World;
 use crate::checkers::memberships::member_id;

@@ -10,7 +10,8 @@ use serde::{Deserialize, Serialize};
 
 use super::adaptation::AdaptationCounts;
 use super::failing_commands::DropCounts;
-use super::node::{Host, Running};
+use super::host::Host;
+use super::node::Running;
 use super::plan::{FaultCounts, SnapshotSettings};
 use super::planted_bug::Comparison;
 use super::queues::QueueCounts;
