@@ -3,7 +3,7 @@
 use std::fmt;
 
 use rustix::io::Errno;
-use rustix::process::{Pid, Signal, kill_process, test_kill_process};
+use rustix::process::{Pid, Signal, getpgid, kill_process, test_kill_process};
 
 /// A process at one moment. Two of them are equal if they describe the same process.
 #[derive(Clone, Debug)]
@@ -38,6 +38,12 @@ impl ProcessInfo {
     pub fn is_protected(&self) -> bool {
         let test = Pid::from_raw(self.id).map(test_kill_process);
         matches!(test, Some(Err(Errno::PERM)))
+    }
+
+    /// Whether it is in another process group by now.
+    pub fn has_left_group(&self) -> bool {
+        let group = Pid::from_raw(self.id).and_then(|id| getpgid(Some(id)).ok());
+        group.is_some_and(|group| group.as_raw_nonzero().get() != self.group)
     }
 
     /// Sends a signal to the process. Fails if it has ended or belongs to another user.

@@ -7,7 +7,7 @@ use rustix::process::{Pid, Signal, getpid, kill_process_group};
 
 use crate::commands::control_group::ControlGroup;
 use crate::commands::process_info::ProcessInfo;
-use crate::commands::processes::{children_of, in_group, with_descendants};
+use crate::commands::processes::{children_of, in_group, with_descendants, with_orphans};
 use crate::commands::system::KEEPS_ORPHANS;
 
 /// A process of another user that outlasts SIGKILL by this time cannot be stopped.
@@ -95,11 +95,18 @@ impl ProcessTree {
     /// Sends SIGTERM to each process, and continues it. Processes that start later get none: they
     /// may be the cleanup that this signal asks for.
     pub fn terminate(&self) {
-        let processes = self.processes();
-        self.signal_group(Signal::TERM);
-        for process in processes.iter().filter(|process| !self.is_in_group(process)) {
-            process.signal(Signal::TERM).ok();
-            process.signal(Signal::CONT).ok();
+        let processes = with_orphans(|| self.roots());
+        if self.command_runs || processes.iter().any(|process| self.is_in_group(process)) {
+            // Both fail if the group has just ended, or if it belongs to another user.
+            kill_process_group(self.command, Signal::TERM).ok();
+            kill_process_group(self.command, Signal::CONT).ok();
+        }
+        for process in processes {
+            // A process may have left the group since it was listed, as `timeout` does.
+            if !self.is_in_group(&process) || process.has_left_group() {
+                process.signal(Signal::TERM).ok();
+                process.signal(Signal::CONT).ok();
+            }
         }
     }
 

@@ -7,6 +7,9 @@ use rustix::process::{Pid, getpid};
 use crate::commands::process_info::ProcessInfo;
 use crate::commands::system;
 
+/// A job that keeps starting processes has new ones in every walk of [`with_orphans`].
+const WALKS_MAX: usize = 4;
+
 /// The running processes that this process has started, directly or indirectly.
 pub fn descendants() -> Vec<ProcessInfo> {
     with_descendants(children_of(getpid()))
@@ -19,14 +22,21 @@ pub fn children_of(parent: Pid) -> Vec<ProcessInfo> {
 
 /// The running processes among `roots` and their descendants. The roots come first.
 pub fn with_descendants(roots: Vec<ProcessInfo>) -> Vec<ProcessInfo> {
-    let mut all = None;
+    let mut found = walk(roots);
+    found.retain(|process| !process.is_zombie());
+    found
+}
+
+/// The running processes of a tree in which parents may end meanwhile. Their children then move to
+/// an ancestor that the walk has passed, so it is repeated until it finds no further process.
+pub fn with_orphans(roots: impl Fn() -> Vec<ProcessInfo>) -> Vec<ProcessInfo> {
     let mut seen = BTreeSet::new();
     let mut found = Vec::new();
-    let mut waiting = VecDeque::from(roots);
-    while let Some(process) = waiting.pop_front() {
-        if seen.insert(process.id) {
-            waiting.extend(children(process.id, &mut all));
-            found.push(process);
+    for _ in 0..WALKS_MAX {
+        let known = found.len();
+        found.extend(walk(roots()).into_iter().filter(|process| seen.insert(process.id)));
+        if found.len() == known {
+            break;
         }
     }
     found.retain(|process| !process.is_zombie());
@@ -46,6 +56,21 @@ pub fn in_group(group: Pid) -> Vec<ProcessInfo> {
         .into_iter()
         .filter(|process| process.group == group && !process.is_zombie())
         .collect()
+}
+
+/// The roots and then their descendants, also those that have ended and were not reaped.
+fn walk(roots: Vec<ProcessInfo>) -> Vec<ProcessInfo> {
+    let mut all = None;
+    let mut seen = BTreeSet::new();
+    let mut found = Vec::new();
+    let mut waiting = VecDeque::from(roots);
+    while let Some(process) = waiting.pop_front() {
+        if seen.insert(process.id) {
+            waiting.extend(children(process.id, &mut all));
+            found.push(process);
+        }
+    }
+    found
 }
 
 /// `all` keeps the list of all processes for further calls, if the system offers no other.

@@ -8,6 +8,7 @@ use paxos_tests::processes::locks::LOCK;
 use paxos_tests::processes::output::run_command;
 use paxos_tests::processes::process::is_running;
 use paxos_tests::processes::{Cluster, Process, until};
+use paxos_tests::short_or_full;
 use rustix::process::Signal;
 
 use super::{ODD_SHELL, Scenario, Site, failures};
@@ -24,12 +25,13 @@ echo > begun; wait";
 #[test]
 fn each_process_of_a_job_gets_its_signals() {
     let cluster = Cluster::started_app(LOCK);
-    let scenarios: [(_, fn(&Site)); 12] = [
+    let scenarios: [(_, fn(&Site)); 13] = [
         ("term", sigterm_reaches_a_step_in_another_session),
         ("end", a_remaining_process_gets_its_grace_period),
         ("cut", after_a_loss_the_grace_period_outlasts_the_shell),
         ("death", after_the_death_of_lock_run_the_job_gets_the_rest_of_the_ttl),
         ("late-death", the_guard_knows_of_each_renewal),
+        ("orphans", sigterm_reaches_steps_whose_parents_end_at_that_moment),
         ("at-once", on_lost_kill_does_not_wait_for_the_ttl),
         ("server", the_signals_of_a_server_reach_only_the_command),
         ("pipe", a_closed_pipe_ends_a_command),
@@ -110,6 +112,22 @@ fn the_guard_knows_of_each_renewal(site: &Site) {
     let script = format!("sleep 21; {}", script_with_step(site));
     start_step(site, site.run(&["--ttl", "20s", "--grace", "1s"], &script)).kill();
     site.await_text("told");
+}
+
+/// The guard adopts the steps while it lists them, so a single walk often misses some.
+fn sigterm_reaches_steps_whose_parents_end_at_that_moment(site: &Site) {
+    let script = "exec 3<&0
+        for step in $(seq 40); do
+            (setsid sh -c 'echo $$; exec flock -s alive true' & read line <&3) &
+        done; wait";
+    for _ in 0..short_or_full(2, 12) {
+        let mut holder = Process::start(site.run(&PATIENT, script));
+        let steps = [(); 40].map(|()| holder.next_line().unwrap().parse().unwrap());
+        holder.signal(Signal::KILL);
+        holder.close_stdin();
+        until("all steps have ended", || (!steps.into_iter().any(is_running)).then_some(()));
+        run_command(site.lock("release", &[])).assert_ok();
+    }
 }
 
 fn on_lost_kill_does_not_wait_for_the_ttl(site: &Site) {
