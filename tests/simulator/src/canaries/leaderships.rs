@@ -53,8 +53,11 @@ pub(super) const CANARIES: &[Canary] = &[
         rule: "a failure detector eventually suspects every crashed node",
         source: "completeness, in the sense of Chandra & Toueg",
         detected_by: Seeds(|plan| {
-            let detector = ElectionPolicy::Fixed;
-            with_frequent(plan.of_voters(5).with_policy(&detector), FaultKind::DiskLost)
+            let plan = plan.of_voters(5).with_policy(&ElectionPolicy::Fixed);
+            let mut plan = with_frequent(plan, FaultKind::DiskLost);
+            // A restart or a closed port would end the trust in a lost leader without the detector.
+            plan.faults.retain(|kind, _| *kind == FaultKind::DiskLost);
+            Plan { closed_ports: false, ..plan }
         }),
         bug: never_suspects_a_node,
     },

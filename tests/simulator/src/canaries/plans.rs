@@ -6,7 +6,7 @@ use paxos_core::{ElectionPolicy, FrameworkVersion};
 
 use crate::simulation::{DRIFT_PPM, FaultKind, FaultRate, Plan, Settings};
 
-/// The same plan for nodes with the latest release.
+/// Lets all nodes run the latest release.
 pub(super) fn latest_framework(plan: Plan) -> Plan {
     Plan { framework: FrameworkVersion::LATEST, ..plan }
 }
@@ -88,14 +88,17 @@ pub(super) fn competing_candidates(plan: Plan) -> Plan {
     Plan { loss: 100, duplication: 300, reordering: 500, ..plan }
 }
 
-/// Many clients without pauses, and unstable links. Clients repeat requests at a new leader while
-/// the requests at the old leader may still be chosen.
-pub(super) fn many_clients(plan: Plan) -> Plan {
-    let mut plan = frequent_faults(plan);
-    let often = FaultRate { interval: plan.fault_period / 30, duration: Duration::from_secs(1) };
-    plan.faults = [(FaultKind::Partition, often), (FaultKind::LinkFlap, often)].into();
-    if plan.membership.members.len() == 1 {
-        plan.faults.clear();
+/// One node on which commits take about as long as clients wait. They repeat their commands, and a
+/// copy that is held back can reach the proposer after the next command of its session.
+pub(super) fn overtaken_copies(plan: Plan) -> Plan {
+    Plan {
+        clients: 8,
+        operations: 30,
+        think_time: Duration::ZERO,
+        fault_period: Duration::from_secs(20),
+        sync: Duration::from_millis(200),
+        local_reordering: 300,
+        settings: Settings::default(),
+        ..plan.of_voters(1).with_window(32).only_reordering()
     }
-    Plan { clients: plan.clients.max(12), think_time: Duration::ZERO, ..plan }
 }

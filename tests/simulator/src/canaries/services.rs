@@ -7,7 +7,7 @@ use paxos_core::service::batch::{Commands, Entry};
 use paxos_core::{Batch, NodeId, Operation, SessionId, Slot, Value};
 
 use super::Detection::Seeds;
-use super::plans::{frequent_faults, many_clients};
+use super::plans::{frequent_faults, overtaken_copies};
 use super::role_bugs::replicas;
 use super::{Canary, Property};
 use crate::simulation::counter_requests::{Change, CounterRequest};
@@ -28,7 +28,7 @@ pub(super) const CANARIES: &[Canary] = &[
         property: Property::Safety,
         rule: "a sequence number below the last one of the session is rejected",
         source: "CLI11",
-        detected_by: Seeds(many_clients),
+        detected_by: Seeds(overtaken_copies),
         bug: || changes_state(execute_older),
     },
     Canary {
