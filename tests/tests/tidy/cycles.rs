@@ -73,10 +73,9 @@ fn definer(paths: &Imports, item: &str) -> String {
         module = parent(module);
     }
     let Some(name) = item[module.len()..].split("::").nth(1) else { return module.to_owned() };
+    let ending = format!("::{name}");
     let is_source = |path: &&String| {
-        path.ends_with(&format!("::{name}"))
-            && parent(path) != module
-            && paths.contains_key(parent(path))
+        path.ends_with(&ending) && parent(path) != module && paths.contains_key(parent(path))
     };
     match paths[module].iter().find(is_source) {
         Some(source) if paths.contains_key(source) => source.clone(),
@@ -172,13 +171,12 @@ fn planted_cycles_are_found_behind_re_exports_and_between_folders() {
 
 #[test]
 fn no_library_has_an_import_cycle() {
-    assert!(
-        imports(&modules("paxos-core"))["crate::roles::acceptor"]
-            .contains("crate::protocol::effect")
-    );
     let mut found = Vec::new();
     for library in LIBRARIES {
         let files = imports(&modules(library));
+        if library == "paxos-core" {
+            assert!(files["crate::roles::acceptor"].contains("crate::protocol::effect"));
+        }
         let both = [cycles(between_parts(&files)), cycles(files)];
         found
             .extend(both.iter().filter(|it| !it.is_empty()).map(|it| format!("{library}: {it:?}")));

@@ -95,6 +95,9 @@ fn no_library_mentions_an_app() {
         // Neither imports nor string literals may name an app.
         let texts = |line: &str| line.split('"').skip(1).step_by(2).map(str::to_owned).collect();
         let found = violations(&sources, |line| {
+            if !line.contains('"') && !line.contains("use ") {
+                return false;
+            }
             let texts: Vec<String> = texts(line);
             others.iter().any(|app| {
                 code(line).contains(&format!("use {app}::"))
