@@ -15,6 +15,7 @@ use paxos_core::{
     SnapshotSchedule, StateDigest, Time, Value,
 };
 
+use crate::repetitions::short_or_full;
 use crate::sum::Sum;
 use crate::support::{CLUSTER, Machine, NODE, ballot, identity};
 use crate::values::{batch, batch_of};
@@ -126,7 +127,8 @@ fn a_stop_after_any_slot_changes_no_reply_event_or_hash() {
     assert_eq!(whole[&Slot(8)].0.outcomes, [Outcome::Replied(vec![2 + 3 + 5 + 7 + 8].into())]);
 
     for memory_bytes in [None, Some(0)] {
-        for stop in 1..=whole.len() {
+        // A short run stops before and after the dropped slot, and after its verdict.
+        for stop in (1..=whole.len()).filter(|stop| short_or_full([3, 4, 6].contains(stop), true)) {
             let machine = disk_with_a_drop();
             let (_, state) = run(&machine, memory_bytes, None, stop);
             let from_snapshot = Machine::with(machine.copy());

@@ -7,6 +7,7 @@ use parking_lot::Mutex;
 use paxos_actors::log::{ChunkResult, MemoryDisk, SnapshotError, Snapshots};
 use paxos_core::{ClusterId, Manifest, Random, Slot};
 
+use crate::repetitions::short_or_full;
 use crate::support::{POLYNOMIAL, cut_power};
 
 const PARTIAL: &str = "fetched.tmp";
@@ -200,7 +201,7 @@ fn clus4_a_partial_snapshot_is_removed_if_a_stored_one_covers_it() {
 #[test]
 fn a_snapshot_completed_after_a_failed_sync_survives_a_power_failure() {
     let mut peer = Peer::new(9, 5 << 20, 600 << 10);
-    for chunks in 0..9 {
+    for chunks in (0..9).step_by(short_or_full(2, 1)) {
         let disk = MemoryDisk::new().shared();
         let mut target = open(&disk).unwrap();
         peer.send(&mut target, chunks).unwrap();

@@ -4,6 +4,7 @@ use paxos_actors::log::{FormatError, OpenError};
 use paxos_core::{FrameworkVersion, NodeId, PeerRun, Record, Slot, Value};
 use proptest::prelude::*;
 
+use crate::repetitions::short_or_full;
 use crate::support::*;
 
 #[test]
@@ -161,6 +162,10 @@ fn record() -> impl Strategy<Value = Record> {
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig::with_cases(
+        short_or_full(64, ProptestConfig::default().cases)
+    ))]
+
     #[test]
     fn written_records_are_read_back(runs in prop::collection::vec(
         prop::collection::vec(prop::collection::vec(record(), 0..6), 0..12), 1..5)) {

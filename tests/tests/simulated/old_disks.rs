@@ -9,7 +9,7 @@ use paxos_machines::{
     node_address,
 };
 use paxos_simulator::simulation::{Counts, LateFaults, Plan, Situation, Sum, run_with};
-use paxos_tests::repetitions;
+use paxos_tests::{repetitions, short_or_full};
 use tokio::time::{Instant, sleep};
 
 const ONE: NodeId = NodeId(1);
@@ -143,11 +143,17 @@ fn short_run(plan: Plan, late_faults: LateFaults) -> Plan {
 #[test]
 fn the_simulator_reaches_forks_and_refused_snapshots() {
     let late_faults = LateFaults { rolls_back_disks: true, ..LateFaults::default() };
-    let runs = (0..30).map(|seed| run_with(seed, |plan| short_run(plan, late_faults)).unwrap());
-    let situations: Vec<_> = runs.flat_map(|report| report.situations).collect();
-    for situation in [Situation::NodeStopsAtFork, Situation::ForkedSnapshotIsRefused] {
-        assert!(situations.contains(&situation), "{situation:?}");
+    let mut missing = vec![Situation::NodeStopsAtFork, Situation::ForkedSnapshotIsRefused];
+    for seed in 0..30 {
+        let report = run_with(seed, |plan| short_run(plan, late_faults)).unwrap();
+        for reached in report.situations {
+            missing.retain(|situation| *situation != reached);
+        }
+        if short_or_full(missing.is_empty(), false) {
+            break;
+        }
     }
+    assert!(missing.is_empty(), "{missing:?}");
 }
 
 #[test]

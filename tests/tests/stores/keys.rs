@@ -78,7 +78,7 @@ fn the_store_behaves_as_a_sorted_map_across_refusals_crashes_and_imports() {
     for seed in repetitions(0..4) {
         let (mut random, mut store) = (Random::new(seed), BareStore::<KvStore<Writes>>::new());
         let (mut model, mut synced) = (Model::new(), Model::new());
-        for step in 0..300 {
+        for step in 0..short_or_full(150, 300) {
             let write = |_| {
                 (random_key(&mut random), (random.below(3) > 0).then(|| vec![step as u8; step % 3]))
             };

@@ -141,7 +141,7 @@ fn compare_stores(seeds: u64) -> String {
     for seed in 0..seeds {
         let (mut random, plain) = (Random::new(seed), plain_sqlite());
         let mut stores = [BareSql::new(), BareSql::new()];
-        for step in 0..250 {
+        for step in 0..short_or_full(120, 250) {
             let text = if step == 0 { SCHEMA.to_owned() } else { random_text(&mut random) };
             let expected = run_plain(&plain, &text);
             reasons.extend(expected.clone().err());
@@ -215,5 +215,10 @@ fn the_store_passes_the_check_of_the_test_kit() {
         command(&if random.below(5) == 0 { SCHEMA.to_owned() } else { random_text(random) })
     };
     let contents = |random: &mut Random, _: &_| query(CONTENTS[random.below(7) as usize]);
-    check::<Service>().commands(next).queries(contents).seeds(0..2).steps(20).run();
+    check::<Service>()
+        .commands(next)
+        .queries(contents)
+        .seeds(0..short_or_full(1, 2))
+        .steps(20)
+        .run();
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use proptest::prelude::*;
 
+use super::repetitions::short_or_full;
 use super::*;
 use crate::LockCommand;
 
@@ -91,6 +92,10 @@ impl Observer {
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig::with_cases(
+        short_or_full(64, ProptestConfig::default().cases)
+    ))]
+
     #[test]
     fn no_stream_of_commands_breaks_an_invariant(steps in prop::collection::vec(step(), 1..120)) {
         let mut scenario = Scenario::new();
@@ -135,6 +140,6 @@ fn replicas_agree_and_survive_snapshots() {
             locks.0.check(1);
             true
         })
-        .seeds(0..40)
+        .seeds(0..short_or_full(10, 40))
         .run();
 }

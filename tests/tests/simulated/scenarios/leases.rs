@@ -31,7 +31,7 @@ fn await_other_leader(cluster: &mut Cluster, old: u64, within: Duration) -> u64 
 fn s13_c6_the_lease_of_a_partitioned_leader_ends_before_the_next_one_leads() {
     // Shorter than the time after which a leader is suspected, about as long, and longer.
     for lease in [100, 240, 400].map(millis) {
-        for phase in 0..10 {
+        for phase in (0..10).step_by(short_or_full(4, 1)) {
             let mut cluster = leased(lease);
             let old = cluster.run_until_led();
             cluster.run_for(seconds(1) + phase * millis(5));
@@ -234,7 +234,7 @@ fn clus3_a_successor_that_crashes_during_the_transfer_is_replaced() {
 /// promised a higher ballot, but not the new leader.
 #[test]
 fn c13_a_leader_with_a_stopped_clock_reads_no_stale_value_after_the_first_heartbeat() {
-    for phase in 0..20 {
+    for phase in (0..20).step_by(short_or_full(3, 1)) {
         let mut cluster = leased(millis(200));
         let old = cluster.run_until_led();
         cluster.run_for(seconds(1) + phase * millis(5));

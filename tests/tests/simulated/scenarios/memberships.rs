@@ -6,6 +6,7 @@ use std::ops::Range;
 use paxos_core::{MemberRole, NodeId, ReadLevel};
 use paxos_simulator::simulation::cluster::Cluster;
 use paxos_simulator::simulation::{FaultKind, FaultRate, Plan, run_with};
+use paxos_tests::short_or_full;
 
 use super::seconds;
 
@@ -15,7 +16,7 @@ fn other_than(leader: u64) -> u64 {
 
 #[test]
 fn clus1_the_membership_changes_during_partitions_crashes_and_pauses() {
-    assert!(count_changes_under_faults(0..5) > 0);
+    assert!(count_changes_under_faults(0..short_or_full(2, 5)) > 0);
 }
 
 #[test]
@@ -165,7 +166,7 @@ fn r4_clus8_a_chosen_change_takes_effect_even_if_all_nodes_restart_first() {
 
 #[test]
 fn r3_r5_an_unfinished_change_of_a_deposed_leader_either_completes_or_has_no_effect() {
-    for seed in 0..20 {
+    for seed in 0..short_or_full(6, 20) {
         let mut cluster = Cluster::planned(3, seed, |plan| plan);
         let leader = cluster.run_until_led();
         let add = |address: &str| {

@@ -3,7 +3,7 @@
 use paxos_core::{ElectionOptions, ProposerOptions};
 use paxos_simulator::simulation::Plan;
 use paxos_simulator::simulation::cluster::Cluster;
-use paxos_tests::repetitions;
+use paxos_tests::{repetitions, short_or_full};
 
 use super::{clusters, clusters_with, millis, seconds};
 
@@ -40,7 +40,7 @@ fn net6_a_majority_continues_within_two_timeouts_and_a_minority_stops() {
             assert_eq!(cluster.leaders(), led + usize::from(with_leader));
             let (stuck, round) = (minority.map(|node| cluster.applied(node)), cluster.round());
             cluster.run_until_more(100);
-            cluster.run_for(seconds(30));
+            cluster.run_for(seconds(short_or_full(5, 30)));
             assert_eq!(
                 minority.map(|node| cluster.applied(node)),
                 stuck,
@@ -100,7 +100,7 @@ fn net7_a_follower_that_cannot_hear_the_leader_learns_from_others_that_it_is_ali
         let (led, round) = (cluster.leaders(), cluster.round());
         cluster.cut_one_way(leader, follower);
         cluster.run_until_more(100);
-        cluster.run_for(seconds(60));
+        cluster.run_for(seconds(short_or_full(15, 60)));
         assert_eq!((cluster.leaders(), cluster.round()), (led, round), "no ballot is raised");
         assert_eq!(cluster.leader(), Some(leader));
         assert!(cluster.applied(follower) > 0, "the follower fetches from the third node");
@@ -228,9 +228,9 @@ fn b17_a_node_that_returns_after_a_long_partition_deposes_no_leader() {
         let (led, round) = (cluster.leaders(), cluster.round());
         let alone = leader % 3 + 1;
         cluster.isolate(alone);
-        cluster.run_for(seconds(600));
+        cluster.run_for(seconds(short_or_full(60, 600)));
         cluster.heal();
-        cluster.run_for(seconds(60));
+        cluster.run_for(seconds(short_or_full(10, 60)));
         assert_eq!((cluster.leaders(), cluster.round()), (led, round));
         assert_eq!(cluster.leader(), Some(leader));
         cluster.finish();

@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use paxos_simulator::simulation::Plan;
 use paxos_simulator::simulation::cluster::Cluster;
-use paxos_tests::repetitions;
+use paxos_tests::{repetitions, short_or_full};
 
 use super::{clusters, clusters_with, millis, seconds};
 
@@ -80,7 +80,7 @@ fn stall_or_pause_the_leader(seeds: Range<u64>) {
             } else {
                 cluster.pause(leader, millis(1500));
             }
-            cluster.run_for(seconds(30));
+            cluster.run_for(seconds(short_or_full(10, 30)));
             let changes = cluster.leaders() - led;
             assert!(changes <= 1, "disk: {stalls}: {changes} changes");
             assert!(cluster.round() <= round + 3, "{}", cluster.round() - round);
