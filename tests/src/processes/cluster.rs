@@ -18,6 +18,7 @@ use crate::processes::output::{run_app, run_command};
 use crate::processes::process::{HUGE_PAGES, app_command};
 use crate::processes::wait::TIMEOUT;
 use crate::processes::{CommandOutput, Machine, Process, until};
+use crate::short_or_full;
 
 /// How roles are distributed over the nodes of a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -75,6 +76,8 @@ impl RoleLayout {
 pub struct Cluster {
     app: &'static str,
     layout: RoleLayout,
+    /// The nodes that the cluster was created with.
+    initial_nodes: RangeInclusive<u64>,
     nodes: BTreeMap<u64, Process>,
     addresses: BTreeMap<u64, String>,
     /// The addresses of the nodes that serve HTTP.
@@ -107,7 +110,8 @@ impl Cluster {
     /// # Panics
     /// If that fails.
     pub fn init_on(machine: Machine) -> Cluster {
-        Cluster::create_on(machine, COUNTER, RoleLayout::Combined, &["init"])
+        let layout = RoleLayout::Combined;
+        Cluster::create_on(machine, COUNTER, layout, layout.nodes(), &["init"])
     }
 
     /// Creates the files of a counter cluster with three voters and more options of `init`. Starts
@@ -145,18 +149,39 @@ impl Cluster {
         cluster
     }
 
+    /// Starts a cluster for a test of a client, a command line or a service, and waits until it has
+    /// a leader. Its nodes serve HTTP.
+    ///
+    /// It has one voter, or three in a full run: see [`short_or_full`]. So the test may name only
+    /// node 1, and may not use [`Cluster::layout`].
+    ///
+    /// # Panics
+    /// If a node does not become ready.
+    pub fn for_clients(app: &'static str) -> Cluster {
+        let voters = 1..=short_or_full(1, 3);
+        let mut cluster =
+            Cluster::create_on(Machine::default(), app, RoleLayout::Combined, voters, &["init"]);
+        let http = free_addresses(cluster.addresses.len()).expect("there are free ports");
+        cluster.http = (1..).zip(http).collect();
+        cluster.start_all();
+        cluster.await_caught_up();
+        cluster
+    }
+
     fn create(app: &'static str, layout: RoleLayout, command: &[&str]) -> Cluster {
-        Cluster::create_on(Machine::default(), app, layout, command)
+        Cluster::create_on(Machine::default(), app, layout, layout.nodes(), command)
     }
 
     fn create_on(
         machine: Machine,
         app: &'static str,
         layout: RoleLayout,
+        initial_nodes: RangeInclusive<u64>,
         command: &[&str],
     ) -> Cluster {
         let folder = tempfile::tempdir().expect("a temporary folder can be created");
-        let addresses = free_addresses(layout.nodes().count()).expect("there are free ports");
+        let addresses =
+            free_addresses(initial_nodes.clone().count()).expect("there are free ports");
         let nodes = layout.arguments(&addresses);
         let dir = path_text(folder.path());
         let nodes: Vec<_> = nodes.iter().map(String::as_str).collect();
@@ -168,6 +193,7 @@ impl Cluster {
         let cluster = Cluster {
             app,
             layout,
+            initial_nodes,
             nodes: BTreeMap::new(),
             addresses,
             http,
@@ -294,12 +320,12 @@ impl Cluster {
         self.edit(&format!("segment_bytes = {old}"), &format!("segment_bytes = {bytes}"));
     }
 
-    /// Starts all nodes of the layout that are not running, and waits until they are ready.
+    /// Starts all initial nodes that are not running, and waits until they are ready.
     ///
     /// # Panics
     /// If a node does not become ready.
     pub fn start_all(&mut self) {
-        let nodes = self.layout.nodes();
+        let nodes = self.initial_nodes.clone();
         let stopped: Vec<_> = nodes.filter(|node| !self.nodes.contains_key(node)).collect();
         for node in &stopped {
             let process = self.serve(*node, &[]);

@@ -12,7 +12,7 @@ const HITS: &str = "/v1/counters/hits";
 
 #[test]
 fn no_answer_may_be_cached_and_a_stream_notices_an_id_of_another_history() {
-    let cluster = Cluster::started_with_http("counter", &["init"]);
+    let cluster = Cluster::for_clients("counter");
     let server = cluster.http_address(1);
     for path in [HITS, "/v1/status", "/readyz", "/metrics", "/unknown"] {
         assert!(text_of(server, path).contains("cache-control: no-store"), "{path}");

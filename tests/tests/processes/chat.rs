@@ -106,7 +106,7 @@ fn verify_compares_only_nodes_that_store_messages() {
 
 #[test]
 fn bad_input_is_rejected_with_a_clear_error() {
-    let cluster = Cluster::started_app(CHAT);
+    let cluster = Cluster::for_clients(CHAT);
     let long = "x".repeat(5000);
     for (line, code, words) in [
         (vec!["say", "two words", "hi"], 64, "must not contain spaces"),

@@ -50,7 +50,7 @@ fn a_signal_ends_a_writer_whose_stdout_is_full(cluster: &Cluster) {
 
 #[test]
 fn no_line_is_lost_silently_at_bad_bytes_or_at_a_signal() {
-    let mut cluster = Cluster::started_app("chat");
+    let mut cluster = Cluster::for_clients("chat");
 
     let mut garbled = cluster.spawn(&["say", "garbled", "-", "--quiet"]);
     garbled.write("first\nbad\0\u{1b}[2J\nlast\n");

@@ -62,7 +62,7 @@ fn a_chat_follower_reports_an_outage_once() {
 
 #[test]
 fn torture_gives_its_verdict_after_ctrl_c() {
-    let cluster = Cluster::started();
+    let cluster = Cluster::for_clients("counter");
     let mut torture = cluster.spawn(&["torture", "--ops", "100000000", "--clients", "2"]);
     torture.wait_for_line("increments acknowledged");
     torture.signal(Signal::INT);
@@ -73,7 +73,7 @@ fn torture_gives_its_verdict_after_ctrl_c() {
 
 #[test]
 fn no_output_contains_a_control_or_direction_character() {
-    let cluster = Cluster::started();
+    let cluster = Cluster::for_clients("counter");
     let name = "a\u{202e}b";
     cluster.incr(name, 1);
     assert_eq!(cluster.run(&["list"]).assert_ok(), r"a\u{202e}b  1");

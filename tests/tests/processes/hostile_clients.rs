@@ -140,7 +140,7 @@ fn flood() -> Vec<ClientRequest> {
 #[test]
 fn hundreds_of_connections_can_share_a_certificate() {
     const CONNECTIONS: usize = 300;
-    let cluster = Cluster::started();
+    let cluster = Cluster::for_clients("counter");
     let config = ClientConfig { connections: CONNECTIONS, ..cluster.client_config_via(1) };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(async {

@@ -5,6 +5,7 @@ use std::net::TcpStream;
 
 use paxos_tests::processes::wait::TIMEOUT;
 use paxos_tests::processes::{Cluster, Machine, until};
+use paxos_tests::repetitions;
 use rustix::process::Signal;
 
 #[test]
@@ -46,7 +47,7 @@ fn answers(address: &str) -> bool {
 
 #[test]
 fn a_node_with_too_few_threads_names_that_cause_and_does_not_run_in_part() {
-    for app in ["counter", "sql", "disk_kv"] {
+    for app in repetitions(["sql", "counter", "disk_kv"]) {
         let mut cluster = Cluster::with_http(app, &["init"]);
         let needed = (1..100).find(|threads_max| {
             cluster.set_machine(1, Machine { threads_max: *threads_max, ..Machine::default() });

@@ -45,7 +45,7 @@ impl Api<'_> {
 
 #[test]
 fn the_counter_obeys_or_refuses_each_argument() {
-    let cluster = Cluster::started_with_http("counter", &["init"]);
+    let cluster = Cluster::for_clients("counter");
     let mut api = Api(cluster.http_address(1), 0);
     let incr = "POST /v1/counters/i/incr";
     assert_eq!(api.ok(&format!("{incr}?by=5&_=17"), "")["value"], 5);
@@ -77,7 +77,7 @@ fn the_counter_obeys_or_refuses_each_argument() {
 
 #[test]
 fn a_full_page_of_counters_says_whether_more_follow() {
-    let cluster = Cluster::started_with_http("counter", &["init"]);
+    let cluster = Cluster::for_clients("counter");
     let address = cluster.http_address(1);
     std::thread::scope(|scope| {
         for thread in 0..7 {
@@ -96,7 +96,7 @@ fn a_full_page_of_counters_says_whether_more_follow() {
 
 #[test]
 fn a_room_has_ranges_and_its_stream_begins_with_an_id() {
-    let cluster = Cluster::started_with_http("chat", &["init"]);
+    let cluster = Cluster::for_clients("chat");
     let mut api = Api(cluster.http_address(1), 0);
     for text in ["a", "b", "c", "d"] {
         api.ok(&format!("POST /v1/rooms/tea/messages?text={text}"), "");
@@ -122,7 +122,7 @@ fn a_room_has_ranges_and_its_stream_begins_with_an_id() {
 
 #[test]
 fn locks_have_a_prefix_and_a_ttl_in_seconds() {
-    let cluster = Cluster::started_with_http(LOCK, &["init"]);
+    let cluster = Cluster::for_clients(LOCK);
     let mut api = Api(cluster.http_address(1), 0);
     let session = api.ok("POST /v1/locks/job", r#"{"ttl":3600}"#)["session"].clone();
     assert!(get(api.0, "/v1/locks/job")["holders"][0]["left_ms"].as_u64().unwrap() > 3_000_000);
@@ -146,7 +146,7 @@ fn locks_have_a_prefix_and_a_ttl_in_seconds() {
 
 #[test]
 fn ordinary_forms_of_methods_and_headers_work() {
-    let cluster = Cluster::started_with_http("counter", &["init"]);
+    let cluster = Cluster::for_clients("counter");
     let api = Api(cluster.http_address(1), 0);
     get(api.0, "/v1/counters");
     for host in ["LOCALHOST", "[::1]", "localhost.:80"] {
@@ -182,7 +182,7 @@ fn lists_have_a_prefix_and_pages() {
         (names.collect::<Vec<_>>().join(" "), page["more"] == true)
     };
     for (app, list, suffix) in [("counter", "counters", "/incr"), (LOCK, "locks", "")] {
-        let cluster = Cluster::started_with_http(app, &["init"]);
+        let cluster = Cluster::for_clients(app);
         let mut api = Api(cluster.http_address(1), 0);
         for name in ["a", "az", "b", "b1", "b2", "c"] {
             api.ok(&format!("POST /v1/{list}/{name}{suffix}"), "");
@@ -197,7 +197,7 @@ fn lists_have_a_prefix_and_pages() {
 
 #[test]
 fn a_renewal_obeys_its_ttl_and_command() {
-    let cluster = Cluster::started_with_http(LOCK, &["init"]);
+    let cluster = Cluster::for_clients(LOCK);
     let mut api = Api(cluster.http_address(1), 0);
     let session = api.ok("POST /v1/locks/a", r#"{"ttl":120}"#)["session"].take();
     let holder = |address| get(address, "/v1/locks/a")["holders"][0].take();
@@ -219,7 +219,7 @@ fn a_renewal_obeys_its_ttl_and_command() {
 
 #[test]
 fn a_refused_or_repeated_request_does_not_change_its_session() {
-    let cluster = Cluster::started_with_http(LOCK, &["init"]);
+    let cluster = Cluster::for_clients(LOCK);
     let mut api = Api(cluster.http_address(1), 0);
     let session = api.ok("POST /v1/locks/a", r#"{"ttl":120}"#)["session"].take();
     let holder = |address| get(address, "/v1/locks/a")["holders"][0].take();
@@ -238,7 +238,7 @@ fn a_refused_or_repeated_request_does_not_change_its_session() {
 
 #[test]
 fn only_an_explicit_null_deletes_a_key() {
-    let cluster = Cluster::started_with_http("disk_kv", &["init"]);
+    let cluster = Cluster::for_clients("disk_kv");
     let mut api = Api(cluster.http_address(1), 0);
     let (command, read) = ("POST /v1/command", r#"{"Get":{"key":"k"}}"#);
     api.ok(command, r#"{"CompareAndSet":{"key":"k","value":"kept"}}"#);
@@ -253,7 +253,7 @@ fn only_an_explicit_null_deletes_a_key() {
 
 #[test]
 fn sql_parameters_arrive_unchanged_or_are_refused() {
-    let cluster = Cluster::started_with_http("sql", &["init"]);
+    let cluster = Cluster::for_clients("sql");
     let mut api = Api(cluster.http_address(1), 0);
     let floats: Vec<_> = (1..=500).map(|number| f64::from(number).sqrt() / 7.0).collect();
     let query = json!({"sql": format!("SELECT ?{}", ",?".repeat(499)), "params": floats});

@@ -11,8 +11,7 @@ fn shown(cluster: &Cluster) -> Value {
 
 #[test]
 fn the_limits_survive_a_restart_and_leave_room_for_other_identities() {
-    let mut cluster = Cluster::with_http("chat", &["init"]);
-    cluster.start_all();
+    let mut cluster = Cluster::for_clients("chat");
     let defaults = shown(&cluster);
     assert_eq!(
         (&defaults["lifetime_s"], &defaults["bytes_max"]),

@@ -17,8 +17,7 @@ const WAIT: &str = r#"{"ttl":"1h","wait":true}"#;
 
 #[test]
 fn the_times_of_a_lock_advance_without_commands() {
-    let mut cluster = Cluster::with_http(LOCK, &["init"]);
-    cluster.start_all();
+    let cluster = Cluster::for_clients(LOCK);
     let node = cluster.http_address(1);
     assert_eq!(send(node, ACQUIRE, "a", WAIT).status, 200);
     until("the time advances within one slot", || {

@@ -25,7 +25,7 @@ fn ran(cluster: &Cluster) -> usize {
 
 #[test]
 fn readers_share_a_lock_that_excludes_writers() {
-    let cluster = Cluster::started_app(LOCK);
+    let cluster = Cluster::for_clients(LOCK);
     let reader = "echo token $PAXOS_LOCK_TOKEN; read line; exit 0";
     let mut readers = [(); 2].map(|()| lock_run(&cluster, &["x", "-s"], reader));
     // Both run at the same time.
@@ -48,7 +48,7 @@ fn readers_share_a_lock_that_excludes_writers() {
 
 #[test]
 fn an_admin_takes_a_lock_from_its_holder() {
-    let cluster = Cluster::started_app(LOCK);
+    let cluster = Cluster::for_clients(LOCK);
     let admin = cluster.folder().join("admin");
     let as_admin = ["--identity", path_text(&admin)];
     cluster.run(&["certs", "new", "client", "eve"]).assert_ok();
@@ -112,7 +112,7 @@ fn a_command_runs_once_per_period_on_all_hosts() {
 
 #[test]
 fn a_missing_program_does_not_use_up_the_period() {
-    let cluster = Cluster::started_app(LOCK);
+    let cluster = Cluster::for_clients(LOCK);
     fs::write(cluster.folder().join("text"), "").unwrap();
     for (program, code) in [("./missing", 127), ("missing", 127), ("./text", 126), ("./", 126)] {
         let line = ["once", "x", "--every", "24h", program];
@@ -126,7 +126,7 @@ fn a_missing_program_does_not_use_up_the_period() {
 
 #[test]
 fn a_command_does_not_wait_for_its_own_lock() {
-    let cluster = Cluster::started_app(LOCK);
+    let cluster = Cluster::for_clients(LOCK);
     let lock = app(LOCK);
     let run = format!("{} run x --timeout 60s", path_text(&lock));
     let script = format!("{run} -n -E 9 true; echo $?; {run} --steal true");
@@ -142,7 +142,7 @@ fn a_command_does_not_wait_for_its_own_lock() {
 
 #[test]
 fn a_long_command_runs_once_and_the_other_hosts_do_not_wait() {
-    let cluster = Cluster::started_app(LOCK);
+    let cluster = Cluster::for_clients(LOCK);
     let once = |options: &[&str], script: &str| {
         Process::start(lock_command(&cluster, &[&DAILY, options].concat(), script))
     };
@@ -162,7 +162,7 @@ fn a_long_command_runs_once_and_the_other_hosts_do_not_wait() {
 
 #[test]
 fn a_command_that_runs_longer_than_its_period_is_not_started_again_meanwhile() {
-    let cluster = Cluster::started_app(LOCK);
+    let cluster = Cluster::for_clients(LOCK);
     let once = |script: &str| {
         Process::start(lock_command(&cluster, &["once", "x", "--every", "1"], script))
     };
@@ -183,7 +183,7 @@ fn a_command_that_runs_longer_than_its_period_is_not_started_again_meanwhile() {
 
 #[test]
 fn a_killed_command_runs_again_in_its_period_only_on_request() {
-    let cluster = Cluster::started_app(LOCK);
+    let cluster = Cluster::for_clients(LOCK);
     let once = |options: &[&str], script: &str| {
         Process::start(lock_command(&cluster, &[&DAILY, options].concat(), script))
     };

@@ -45,7 +45,7 @@ fn a_wait_outlasts_a_late_cluster_and_an_expired_session() {
 
 #[test]
 fn a_waiter_that_ends_or_cannot_print_its_token_leaves_no_session() {
-    let cluster = Cluster::started_app(LOCK);
+    let cluster = Cluster::for_clients(LOCK);
     let acquire = ["acquire", "x", "--ttl", "1h", "--timeout", "60s"];
     let held = cluster.run(&acquire).assert_ok().to_owned();
     for signal in [Signal::HUP, Signal::QUIT, Signal::TERM] {

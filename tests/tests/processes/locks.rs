@@ -27,7 +27,7 @@ fn json(text: &str) -> Value {
 
 #[test]
 fn every_documented_command_has_its_exact_output() {
-    let cluster = Cluster::started_app(LOCK);
+    let cluster = Cluster::for_clients(LOCK);
     let run = |line: &[&str]| cluster.run(&[line, &LONG_TIMEOUT].concat());
     let line = |line: &[&str]| run(line).assert_ok().to_owned();
     assert_eq!(line(&["list"]), "");
@@ -61,7 +61,7 @@ fn every_documented_command_has_its_exact_output() {
 
 #[test]
 fn bad_input_is_rejected_with_a_clear_error() {
-    let cluster = Cluster::started_app(LOCK);
+    let cluster = Cluster::for_clients(LOCK);
     let run = |line: &[&str]| cluster.run(line);
     let name = "x".repeat(201);
     let cases: [(&[&str], &str); 23] = [
@@ -120,7 +120,7 @@ fn bad_input_is_rejected_with_a_clear_error() {
 
 #[test]
 fn run_passes_the_token_and_returns_the_exit_code() {
-    let cluster = Cluster::started_app(LOCK);
+    let cluster = Cluster::for_clients(LOCK);
     let script = "echo $PAXOS_LOCK_NAME $PAXOS_LOCK_TOKEN $PAXOS_LOCK_SESSION; exit 3";
     let output = lock_run(&cluster, &["x"], script).wait();
     assert_eq!((output.code, output.stdout.as_str()), (Some(3), "x 1 1\n"), "{output:?}");
@@ -144,7 +144,7 @@ fn run_passes_the_token_and_returns_the_exit_code() {
 
 #[test]
 fn run_works_if_its_own_program_file_was_deleted() {
-    let cluster = Cluster::started_app(LOCK);
+    let cluster = Cluster::for_clients(LOCK);
     let copy = cluster.folder().join("copy");
     fs::copy(app(LOCK), &copy).unwrap();
     let mut holder = lock_run(&cluster, &["x"], "echo held; read line; exit 0");
@@ -168,7 +168,7 @@ fn await_free(cluster: &Cluster, last_token: u64) {
 
 #[test]
 fn the_lock_is_released_if_the_command_cannot_be_started() {
-    let cluster = Cluster::started_app(LOCK);
+    let cluster = Cluster::for_clients(LOCK);
     symlink(app(LOCK), cluster.folder().join("l")).unwrap();
     let command = |ttl: &str, length: usize| {
         let mut command = Command::new("./l");
@@ -197,7 +197,7 @@ fn the_lock_is_released_if_the_command_cannot_be_started() {
 
 #[test]
 fn run_without_the_lock_does_not_start_the_command() {
-    let cluster = Cluster::started_app(LOCK);
+    let cluster = Cluster::for_clients(LOCK);
     let mut holder = lock_run(&cluster, &["x"], "echo held; read line; exit 0");
     holder.wait_for_line("held");
     for (options, code) in
@@ -223,7 +223,7 @@ fn run_without_the_lock_does_not_start_the_command() {
 
 #[test]
 fn run_does_not_start_the_command_if_the_lock_arrives_too_late() {
-    let cluster = Cluster::started_app(LOCK);
+    let cluster = Cluster::for_clients(LOCK);
     // Only 1 µs is left before the holder must stop, and no node answers that fast.
     let options = ["x", "--ttl", "1h", "--grace", "3599999999us"];
     let output = lock_run(&cluster, &options, "trap '' TERM; echo > ran").wait();
@@ -245,7 +245,7 @@ async fn within_timeout<T>(what: impl Future<Output = T>) -> T {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_wait_without_an_answer_returns_unanswered() {
-    let mut cluster = Cluster::started_app(LOCK);
+    let mut cluster = Cluster::for_clients(LOCK);
     let locks = client(&cluster);
     let open = locks.open(SessionTimes::default()).await.unwrap();
     let wait = Wait::For(Duration::from_millis(10));
@@ -264,7 +264,7 @@ async fn a_wait_without_an_answer_returns_unanswered() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_guard_reports_the_loss_of_its_lock_and_the_time_left_to_stop() {
-    let mut cluster = Cluster::started_app(LOCK);
+    let mut cluster = Cluster::for_clients(LOCK);
     let locks = client(&cluster);
     let times = SessionTimes { ttl: Duration::from_secs(12), grace: Duration::from_secs(3) };
     let options = AcquireOptions { times, ..AcquireOptions::default() };
@@ -291,7 +291,7 @@ async fn a_guard_reports_the_loss_of_its_lock_and_the_time_left_to_stop() {
 
 #[test]
 fn the_queue_is_served_in_order_of_arrival() {
-    let cluster = Cluster::started_app(LOCK);
+    let cluster = Cluster::for_clients(LOCK);
     let mut holder =
         lock_run(&cluster, &["x"], "echo held; while [ ! -e go ]; do sleep 0.05; done");
     holder.wait_for_line("held");
@@ -314,7 +314,7 @@ fn the_queue_is_served_in_order_of_arrival() {
 
 #[test]
 fn a_lost_lock_stops_the_command_and_its_child_processes() {
-    let mut cluster = Cluster::started_app(LOCK);
+    let mut cluster = Cluster::for_clients(LOCK);
     // Both processes survive SIGTERM. The grandchild stays in the process group.
     let script = "trap 'echo term > signal' TERM; \
                   sh -c 'trap : TERM; echo $$ > grandchild; while :; do sleep 0.1; done' & \
@@ -348,7 +348,7 @@ fn full_pipe() -> (PipeReader, PipeWriter) {
 
 #[test]
 fn a_full_stderr_pipe_delays_neither_renewals_nor_the_end_of_the_command() {
-    let mut cluster = Cluster::started_app(LOCK);
+    let mut cluster = Cluster::for_clients(LOCK);
     let (_reader, full) = full_pipe();
     let start = |script: &str| {
         let line = ["run", "x", "-v", "--ttl", "6s", "--timeout", "60s", "--", "sh", "-c"];
@@ -368,7 +368,7 @@ fn a_full_stderr_pipe_delays_neither_renewals_nor_the_end_of_the_command() {
 
 #[test]
 fn cli2_a_killed_client_loses_its_lock_and_its_command_ends() {
-    let cluster = Cluster::started_app(LOCK);
+    let cluster = Cluster::for_clients(LOCK);
     let script = "echo $$ > child; while :; do sleep 0.1; done";
     let holder = lock_run(&cluster, &["x", "--ttl", "4s"], script);
     let child: u32 = text_of(&cluster, "child").parse().unwrap();
@@ -394,7 +394,7 @@ fn the_lock_of_a_dead_holder_expires_although_the_leader_keeps_changing() {
 
 #[test]
 fn f2_f7_the_lock_of_a_killed_holder_goes_to_the_next_live_session() {
-    let cluster = Cluster::started_app(LOCK);
+    let cluster = Cluster::for_clients(LOCK);
     let mut holder = lock_run(&cluster, &["x", "--ttl", "8s"], "echo held; read line");
     holder.wait_for_line("held");
     let queue = || cluster.run(&["queue", "x"]).stdout.lines().count();
@@ -415,7 +415,7 @@ fn f2_f7_the_lock_of_a_killed_holder_goes_to_the_next_live_session() {
 
 #[test]
 fn f4_an_expired_session_cannot_release_the_lock_of_the_next_holder() {
-    let cluster = Cluster::started_app(LOCK);
+    let cluster = Cluster::for_clients(LOCK);
     let run = |line: &[&str]| cluster.run(&[line, &LONG_TIMEOUT].concat());
     assert_eq!(run(&["acquire", "x", "--ttl", "3s"]).assert_ok(), "1 1");
     assert_eq!(run(&["acquire", "x", "--ttl", "1h", "-w", "60"]).assert_ok(), "2 2");
@@ -521,7 +521,7 @@ fn assert_in_turn(cluster: &Cluster) {
 
 #[test]
 fn the_command_of_a_partitioned_client_stops_before_the_lock_is_granted_again() {
-    let cluster = Cluster::started_app(LOCK);
+    let cluster = Cluster::for_clients(LOCK);
     let times = ["x", "--ttl", "12s", "--grace", "3s"];
     let (proxy, holder) = lock_run_via_proxy(&cluster, &times, &lines(6_000));
     text_of(&cluster, "lines");
@@ -534,7 +534,7 @@ fn the_command_of_a_partitioned_client_stops_before_the_lock_is_granted_again() 
 
 #[test]
 fn remaining_child_processes_end_before_the_lock_is_released() {
-    let cluster = Cluster::started_app(LOCK);
+    let cluster = Cluster::for_clients(LOCK);
     let child = lines(6_000).replace('$', "\\$");
     let script = format!("sh -c \"{child}\" & while [ ! -e go ]; do sleep 0.01; done");
     let (proxy, holder) = lock_run_via_proxy(&cluster, &["x"], &script);
@@ -551,7 +551,7 @@ fn remaining_child_processes_end_before_the_lock_is_released() {
 
 #[test]
 fn f1_cli3_the_write_of_a_suspended_holder_is_rejected_by_its_token() {
-    let cluster = Cluster::started_app(LOCK);
+    let cluster = Cluster::for_clients(LOCK);
     // This example program rejects writes with stale tokens.
     let store = example("fenced_store");
     let store = path_text(&store);

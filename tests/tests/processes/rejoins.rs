@@ -157,7 +157,7 @@ fn a_counter_loses_and_doubles_nothing_while_each_node_loses_its_disk() {
 
 #[test]
 fn witnesses_a_learner_and_a_read_replica_rejoin() {
-    count_during_losses(RoleLayout::Separate, &[1, 2, 4, 6]);
+    count_during_losses(RoleLayout::Separate, short_or_full(&[1, 4, 6][..], &[1, 2, 4, 6][..]));
 }
 
 #[test]

@@ -12,7 +12,7 @@ fn run(app: &str, cluster: &Cluster, line: &[&str]) -> CommandOutput {
 
 #[test]
 fn up2_clients_of_another_service_are_refused_and_change_nothing() {
-    let cluster = Cluster::started();
+    let cluster = Cluster::for_clients("counter");
     cluster.incr("hits", 2);
     for (app, line) in [
         ("chat", &["say", "hits", "hello"][..]),
@@ -38,7 +38,7 @@ fn up2_a_node_does_not_start_as_another_service() {
 
 #[test]
 fn up2_a_backup_is_restored_only_by_its_own_service() {
-    let cluster = Cluster::started();
+    let cluster = Cluster::for_clients("counter");
     cluster.incr("hits", 1);
     let folder = tempfile::tempdir().unwrap();
     let path = |name: &str| folder.path().join(name).to_str().unwrap().to_owned();

@@ -14,7 +14,7 @@ fn watchers_end_when_their_reader_has_gone_away() {
         ("chat", &["say", "tea", "hello"], "tail tea -f"),
         ("lock", &["acquire", "nightly"], "watch nightly"),
     ] {
-        let cluster = Cluster::started_app(name);
+        let cluster = Cluster::for_clients(name);
         cluster.run(before).assert_ok();
         let mut shell = Command::new("sh");
         let (program, file) = (app(name), cluster.file());
@@ -27,7 +27,7 @@ fn watchers_end_when_their_reader_has_gone_away() {
 
 #[test]
 fn messages_from_a_pipe_survive_an_outage() {
-    let mut cluster = Cluster::started_app("chat");
+    let mut cluster = Cluster::for_clients("chat");
     let mut say = cluster.spawn(&["say", "logs", "-", "--timeout", "1"]);
     say.write("before\n");
     say.wait_for_line("#1");
@@ -45,7 +45,7 @@ fn messages_from_a_pipe_survive_an_outage() {
 
 #[test]
 fn numbers_and_options_are_read_as_users_write_them() {
-    let cluster = Cluster::started();
+    let cluster = Cluster::for_clients("counter");
     let file = cluster.file();
     let mut command = Command::new(app("counter"));
     command.args(["--cluster", path_text(&file), "incr", "hits", "--timeout", "5"]);

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 
 use paxos_tests::processes::cluster::path_text;
 use paxos_tests::processes::{Cluster, Load, RoleLayout, until};
+use paxos_tests::short_or_full;
 
 const CLIENTS: u64 = 8;
 
@@ -43,11 +44,14 @@ fn snapshot_end(cluster: &Cluster, node: u64) -> u64 {
 }
 
 /// Waits until a node has created `count` snapshots under load.
-fn await_snapshots(cluster: &Cluster, node: u64, count: u64) {
+fn await_snapshots(cluster: &Cluster, load: &Load, node: u64, count: u64) {
     for _ in 0..count {
         let before = snapshot_end(cluster, node);
-        let is_newer = || (snapshot_end(cluster, node) > before).then_some(());
-        until("the node has created a snapshot", is_newer);
+        until("the node has created a snapshot", || {
+            // The clients pause between their operations unless the test awaits increments.
+            load.await_more(1);
+            (snapshot_end(cluster, node) > before).then_some(())
+        });
     }
 }
 
@@ -69,8 +73,8 @@ fn recover_from_a_snapshot(mut cluster: Cluster) {
     let load = Load::start(cluster.client_config(), CLIENTS, "hits");
     load.await_more(100);
     cluster.kill(away);
-    await_snapshots(&cluster, first, 4);
-    await_snapshots(&cluster, second, 2);
+    await_snapshots(&cluster, &load, first, 4);
+    await_snapshots(&cluster, &load, second, 2);
     let missed = snapshot_end(&cluster, first);
     assert!(snapshots(&cluster, away).len() <= 2);
     cluster.start(away);
@@ -150,12 +154,12 @@ fn a_stopped_node_does_not_prevent_the_snapshots_of_others() {
 fn proc1_acknowledged_writes_survive_a_kill_of_all_nodes_during_snapshots() {
     let mut cluster = with_frequent_snapshots(RoleLayout::Combined);
     let load = Load::start(cluster.client_config(), CLIENTS, "hits");
-    for _ in 0..5 {
+    for _ in 0..short_or_full(2, 5) {
         load.await_more(150);
         cluster.kill_all();
         cluster.start_all();
     }
-    await_snapshots(&cluster, 1, 2);
+    await_snapshots(&cluster, &load, 1, 2);
     let acknowledged = load.stop();
     cluster.await_caught_up();
     for node in 1..=3 {
@@ -167,7 +171,7 @@ fn proc1_acknowledged_writes_survive_a_kill_of_all_nodes_during_snapshots() {
 fn disk4_a_node_with_a_damaged_or_missing_snapshot_does_not_start() {
     let mut cluster = with_frequent_snapshots(RoleLayout::Combined);
     let load = Load::start(cluster.client_config(), CLIENTS, "hits");
-    await_snapshots(&cluster, 3, 3);
+    await_snapshots(&cluster, &load, 3, 3);
     let acknowledged = load.stop();
     cluster.kill(3);
     let newest = snapshots(&cluster, 3).pop().unwrap();

@@ -9,6 +9,7 @@ use paxos_net::Client;
 use paxos_tests::processes::binary::APPS;
 use paxos_tests::processes::cluster::copy;
 use paxos_tests::processes::until;
+use paxos_tests::repetitions;
 use serde_json::Value;
 
 use crate::answers::{
@@ -126,7 +127,7 @@ fn continuous_backups_of_earlier_releases_are_verified_listed_and_restored() {
 }
 
 fn assert_continuous_backups_are_kept(release: &str) {
-    for app in ["chat", "sql"] {
+    for app in repetitions(["chat", "sql"]) {
         let recorded = sample(release, app);
         let offline = SampleCluster::empty(app);
         copy(recorded.join("followed"), offline.path("followed"));

@@ -14,6 +14,7 @@ use paxos_core::Random;
 use paxos_tests::processes::locks::LOCK;
 use paxos_tests::processes::proxy::Proxy;
 use paxos_tests::processes::{Cluster, Process, until};
+use paxos_tests::short_or_full;
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 
 use super::{ODD_SHELL, Scenario, Site, failures};
@@ -34,7 +35,7 @@ const IDLE: &str = "flock -s alive true";
 
 #[test]
 fn two_jobs_never_run_at_once() {
-    run_seeds(0..4);
+    run_seeds(0..short_or_full(2, 4));
 }
 
 #[test]
@@ -46,7 +47,7 @@ fn two_jobs_never_run_at_once_with_many_seeds() {
 }
 
 fn run_seeds(seeds: Range<u64>) {
-    let cluster = Cluster::started_app(LOCK);
+    let cluster = Cluster::for_clients(LOCK);
     let seeds: Vec<_> = seeds.collect();
     let scenario = |&seed: &u64| -> Scenario<'_> {
         (format!("seed-{seed}"), Box::new(move |site| compete(site, seed)))

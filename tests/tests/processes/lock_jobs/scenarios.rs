@@ -24,7 +24,7 @@ echo > begun; wait";
 
 #[test]
 fn each_process_of_a_job_gets_its_signals() {
-    let cluster = Cluster::started_app(LOCK);
+    let cluster = Cluster::for_clients(LOCK);
     let scenarios: [(_, fn(&Site)); 13] = [
         ("term", sigterm_reaches_a_step_in_another_session),
         ("end", a_remaining_process_gets_its_grace_period),
