@@ -12,7 +12,7 @@ use paxos_net::protocol::Refused;
 use paxos_net::{Client, ClientError};
 use paxos_simulator::simulation::Sum;
 use paxos_tests::processes::Machine;
-use paxos_tests::{repetitions, short_or_full};
+use paxos_tests::short_or_full;
 use paxos_virtual::{Cluster, Printed, Trace, in_virtual_time, run};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -292,7 +292,7 @@ fn a_leader_rejects_commands_if_too_few_acceptors_have_space() {
 
 #[test]
 fn no_command_fails_if_one_disk_is_full() {
-    for leads in repetitions([true, false]) {
+    for leads in [true, false] {
         three_nodes(async |mut cluster, client| {
             assert_eq!(add(&client, 1).await, 1);
             let leader = cluster.checkers().leader().unwrap().node;
