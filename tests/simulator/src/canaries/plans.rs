@@ -88,15 +88,16 @@ pub(super) fn competing_candidates(plan: Plan) -> Plan {
     Plan { loss: 100, duplication: 300, reordering: 500, ..plan }
 }
 
-/// One node on which commits take about as long as clients wait. They repeat their commands, and a
-/// copy that is held back can reach the proposer after the next command of its session.
+/// One node that is often suspended for longer than clients wait. Several copies of a command then
+/// arrive together, and one that is held back can follow the next command of its session.
 pub(super) fn overtaken_copies(plan: Plan) -> Plan {
     Plan {
         clients: 8,
         operations: 30,
-        think_time: Duration::ZERO,
+        think_time: Duration::from_millis(20),
+        faults: [(FaultKind::Freeze, FaultRate::of_millis(1000, 2000))].into(),
         fault_period: Duration::from_secs(20),
-        sync: Duration::from_millis(200),
+        sync: Duration::from_millis(2),
         local_reordering: 300,
         settings: Settings::default(),
         ..plan.of_voters(1).with_window(32).only_reordering()
