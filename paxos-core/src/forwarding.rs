@@ -28,7 +28,19 @@
 /// # Exceptions
 ///
 /// An item that is named after `except` and not implemented has the default of the trait. An item
-/// that is implemented and not named is defined twice, which does not compile.
+/// that is implemented and not named is defined twice, which does not compile. Neither does an
+/// unknown name:
+///
+/// ```compile_fail
+/// # use paxos_core::{StateMachine, forward_state_machine};
+/// # #[derive(Default, serde::Serialize, serde::Deserialize)]
+/// # struct WithoutTimers<S>(S);
+/// impl<S: StateMachine> StateMachine for WithoutTimers<S> {
+///     forward_state_machine!(self.0: S, except next_daedline);
+/// }
+/// ```
+///
+/// Some items have further rules:
 ///
 /// - A node answers each query with `query_for`. So a wrapper with its own `query` or `query_at`
 ///   must name `query_for` too, or it does not compile. It should implement `query_for`, because
@@ -47,6 +59,12 @@
 #[macro_export]
 macro_rules! forward_state_machine {
     (self.$field:tt: $inner:ty $(, except $($own:ident),+)? $(,)?) => {
+        // Only a name that the macro knows counts as its own item, and so removes this error.
+        $($($crate::forward_unless_own! { $own [$own]
+            ::core::compile_error!(::core::concat!(
+                "`", ::core::stringify!($own), "` is no item of `StateMachine` that `except` takes"
+            ));
+        })+)?
         $crate::forward_state_machine_items!($field, $inner, [$($($own)+)?]);
     };
 }
