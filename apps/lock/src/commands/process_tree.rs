@@ -95,7 +95,9 @@ impl ProcessTree {
     /// Sends SIGTERM to each process, and continues it. Processes that start later get none: they
     /// may be the cleanup that this signal asks for.
     pub fn terminate(&self) {
-        let processes = with_orphans(|| self.roots());
+        // Where orphans leave the tree, further walks would only delay the signal.
+        let processes =
+            if KEEPS_ORPHANS { with_orphans(|| self.roots()) } else { self.processes() };
         if self.command_runs || processes.iter().any(|process| self.is_in_group(process)) {
             // Both fail if the group has just ended, or if it belongs to another user.
             kill_process_group(self.command, Signal::TERM).ok();
