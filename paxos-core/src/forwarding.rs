@@ -59,10 +59,10 @@
 #[macro_export]
 macro_rules! forward_state_machine {
     (self.$field:tt: $inner:ty $(, except $($own:ident),+)? $(,)?) => {
-        // Only a name that the macro knows counts as its own item, and so removes this error.
+        // For a known name, this expands to nothing. For any other, it expands to the error.
         $($($crate::forward_unless_own! { $own [$own]
             ::core::compile_error!(::core::concat!(
-                "`", ::core::stringify!($own), "` is no item of `StateMachine` that `except` takes"
+                "`", ::core::stringify!($own), "` is misspelt, or cannot be named after `except`"
             ));
         })+)?
         $crate::forward_state_machine_items!($field, $inner, [$($($own)+)?]);

@@ -48,7 +48,7 @@ impl SlotRunner {
         self.reports.read(place)
     }
 
-    /// Shows a chosen value to the gate, because it may decide about a command of an earlier slot.
+    /// Passes a chosen value to the gate. The value may drop a command of an earlier slot.
     pub(super) fn on_chosen(&mut self, slot: Slot, value: &Value) -> Result<(), DiskError> {
         self.stored.update(|gate| gate.on_chosen(slot, value))
     }

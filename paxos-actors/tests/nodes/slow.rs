@@ -98,6 +98,7 @@ async fn b29_a_query_that_blocks_delays_neither_leadership_nor_other_nodes() {
                     cluster.propose::<Sum>(other, 1).await;
                 }
                 assert_eq!(ballots(&cluster.admin).await, before, "node {blocked} is blocked");
+                // The loop checks that nothing changes, so there is no condition to wait for.
                 tokio::time::sleep(Duration::from_millis(50)).await;
             }
             release();

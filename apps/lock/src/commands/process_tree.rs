@@ -95,9 +95,10 @@ impl ProcessTree {
     /// Sends SIGTERM to each process, and continues it. Processes that start later get none: they
     /// may be the cleanup that this signal asks for.
     pub fn terminate(&self) {
-        // Where orphans leave the tree, further walks would only delay the signal.
+        // If the system cannot adopt orphans, further walks would only delay the signal.
         let processes =
             if KEEPS_ORPHANS { with_orphans(|| self.roots()) } else { self.processes() };
+        // `signal_group` walks the tree only once, so it could miss the last process of the group.
         if self.command_runs || processes.iter().any(|process| self.is_in_group(process)) {
             // Both fail if the group has just ended, or if it belongs to another user.
             kill_process_group(self.command, Signal::TERM).ok();

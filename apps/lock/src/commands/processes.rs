@@ -7,7 +7,7 @@ use rustix::process::{Pid, getpid};
 use crate::commands::process_info::ProcessInfo;
 use crate::commands::system;
 
-/// A job that keeps starting processes has new ones in every walk of [`with_orphans`].
+/// Limits the walks of [`with_orphans`], because a job may keep starting processes.
 const WALKS_MAX: usize = 4;
 
 /// The running processes that this process has started, directly or indirectly.

@@ -173,7 +173,7 @@ impl GatewayActor {
         let clock = self.router.clock.clone();
         let end = clock.now().after(GATHERING_MAX);
         // A separate task counts the yields. The actor polls its own futures after each input, so
-        // there they would be over before the thread has read its socket.
+        // its yields would end before the thread has read its socket.
         let turns = actix_rt::spawn(async move {
             for _ in (0..GATHERING_TURNS).take_while(|_| clock.now() < end) {
                 tokio::task::yield_now().await;

@@ -71,7 +71,7 @@ impl Plan {
         if random.below(FORGETS_ROOMS_ONE_IN) == 0 { self.with_forgotten_rooms() } else { self }
     }
 
-    /// Adds so many deletions that the chat forgets rooms.
+    /// Adds enough deletions for the chat to forget rooms.
     pub fn with_forgotten_rooms(mut self) -> Self {
         self.membership.service_version = self.membership.service_version.max(2);
         Plan { forgets_rooms: true, ..self }
