@@ -3,9 +3,10 @@
 pub use crate::ancestry::lineage::Descent;
 pub use crate::cluster::evidence::{ClusterEvidence, NodeCondition};
 pub use crate::drops::gate::{DropGate, GateDecision, GateOptions};
-pub use crate::drops::output::{DropOutput, DropStatus, SlotWait};
+pub use crate::drops::output::{DropOutput, DropStatus, HookWait, SlotWait};
 pub use crate::drops::stored::{DropLedger, FoundNote, SlotAttempt, SlotNote};
 pub use crate::drops::verdicts::LoggedVerdicts;
+pub use crate::encoding::variants::CommandVariants;
 pub use crate::extension::digests::states_agree;
 pub use crate::extension::drops::{CommandPlace, DropEntry, DropMessage, SlotHold};
 pub use crate::extension::link_survey::{SurveyAnswer, SurveyRound};
@@ -18,6 +19,7 @@ pub use crate::roles::assembly::RoleAssembly;
 pub use crate::roles::learner::{pass_logged, untrimmed_slots};
 pub use crate::service::command_basis::CommandBasis;
 pub use crate::service::drop_history::{DropHistory, DropRecord};
+pub use crate::service::event_buffer::rewind_events;
 pub use crate::service::key_use::KeyUse;
 pub use crate::service::read_memo::{ReadMemo, RecordedRead, detach_memos};
 pub use crate::service::replica::conversion::change_service;
@@ -34,6 +36,7 @@ pub use crate::service::replica::overdue::OverdueTimer;
 pub use crate::service::replica::streams::{
     SnapshotEncoder, SnapshotSource, read_snapshot, replace_state, write_state,
 };
+pub use crate::service::replica::types::{adds_to_snapshot, command_variants};
 pub use crate::service::snapshot_schedule::evict_scheduled;
 pub use crate::service::state_stream::read_state;
 pub use crate::upkeep::condition::BLOCKED_AFTER;

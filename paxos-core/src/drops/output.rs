@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use serde::{Deserialize, Serialize};
+
 use crate::base::ids::{NodeId, Slot};
 use crate::extension::drops::{DropEntry, DropMessage};
 use crate::service::drop_history::DropRecord;
@@ -26,6 +28,8 @@ pub struct DropStatus {
     pub wait: Option<SlotWait>,
     /// The replica waits until its disk has space for the ledger.
     pub lacks_space: bool,
+    /// The replica waits before it tries a slot again, because a hook has failed in it.
+    pub failed_hook: Option<HookWait>,
     /// The number of dropped commands in the applied slots.
     pub count: u64,
     /// The newest of them, oldest first.
@@ -35,7 +39,7 @@ pub struct DropStatus {
 impl DropStatus {
     /// Whether the replica may not run its next slot. Another node should lead then.
     pub fn awaits_slot(&self) -> bool {
-        self.wait.is_some() || self.lacks_space
+        self.wait.is_some() || self.lacks_space || self.failed_hook.is_some()
     }
 }
 
@@ -48,4 +52,15 @@ pub struct SlotWait {
     pub blamed: Option<u32>,
     /// The deciders that have not consented to a drop. If there is none, only a leader is needed.
     pub missing: Vec<NodeId>,
+}
+
+/// A hook of the service has ended earlier runs of a replica. No drop can remove a hook.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HookWait {
+    /// The slot that calls the hook.
+    pub slot: Slot,
+    /// The name of the hook, such as `on_timer`.
+    pub hook: String,
+    /// The message of its panic or error; `None` if the process has ended without one.
+    pub cause: Option<String>,
 }

@@ -43,6 +43,13 @@ impl TypeLayout {
         TypeLayout(tracer.shapes)
     }
 
+    /// The names of the variants with their aliases, and the number of variants. `None` if the type
+    /// is no enum.
+    pub(super) fn variants(&self) -> Option<(Vec<String>, usize)> {
+        let root = self.0.first().filter(|root| root.kind == ShapeKind::Enum)?;
+        Some((root.names.clone(), root.parts.len()))
+    }
+
     /// The first change by which `new` would misread bytes of this layout. Renames and further
     /// variants at the end are safe. `place` names the type if it has no name.
     pub(crate) fn conflict(&self, new: &Self, place: &str, counts: FieldCounts) -> Option<String> {

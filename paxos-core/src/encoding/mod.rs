@@ -14,6 +14,7 @@ pub(crate) mod stream;
 pub(crate) mod survey;
 #[cfg(test)]
 mod tests;
+pub(crate) mod variants;
 
 use std::any::type_name;
 use std::fmt::Display;

@@ -73,6 +73,31 @@ pub(crate) fn decode_all<T: Serialize + DeserializeOwned>(
     Ok(value)
 }
 
+/// Decodes a state that a later program may have written in the version of this one. As in a
+/// command, a field that `T` lacks must be empty.
+pub(crate) fn decode_with_empty_fields<T: Serialize + DeserializeOwned>(
+    bytes: &[u8],
+) -> Result<T, EncodingError> {
+    let (value, seen) = decode(bytes, DECODED_DEPTH_MAX)?;
+    check_ignored(&value, seen, |seen| seen.ignored_with_content)?;
+    Ok(value)
+}
+
+/// Whether `later` has more numbers and strings that are not zero or empty. False unless both are
+/// values in this encoding.
+pub(crate) fn has_more_content(later: &[u8], earlier: &[u8]) -> bool {
+    let content = |bytes: &[u8]| {
+        let is_own = Encoding::of(bytes) == Encoding::SelfDescribing;
+        Some(is_own.then(|| decode::<IgnoredAny>(bytes, DECODED_DEPTH_MAX).ok())??.1.content)
+    };
+    content(later).zip(content(earlier)).is_some_and(|(later, earlier)| later > earlier)
+}
+
+/// Only the MessagePack of an encoded value.
+pub(super) fn body_of(bytes: &[u8]) -> Option<&[u8]> {
+    Some(postcard::take_from_bytes::<Header>(bytes).ok()?.1)
+}
+
 /// Decodes a command or a query. A field that `T` lacks must be empty: `None`, zero, false, or
 /// without elements. So a newer program can use an older one as long as it needs no new field.
 pub(crate) fn decode_request<T: Serialize + DeserializeOwned>(

@@ -151,6 +151,20 @@ pub enum Page {
     },
 }
 
+/// The part of a buffer that precedes `next`, for a replica that starts again from that slot.
+/// `None` if the buffer does not reach it.
+pub fn rewind_events(mut buffer: EventBuffer, next: Slot) -> Option<EventBuffer> {
+    if !(buffer.begin..=buffer.next).contains(&next) {
+        return None;
+    }
+    while let Some(newest) = buffer.slots.pop_back_if(|events| events.slot >= next) {
+        buffer.count -= newest.count;
+        buffer.bytes -= newest.bytes;
+    }
+    buffer.large.truncate(next);
+    Some(EventBuffer { next, index: None, skips_left: 0, ..buffer })
+}
+
 impl EventBuffer {
     /// An empty buffer, for a replica that has applied every slot below `next`.
     pub fn new(options: EventBufferOptions, next: Slot) -> Self {
@@ -390,6 +404,19 @@ mod tests {
         let Page::Events { events, end } = page else { panic!("{page:?}") };
         let place = |event: &Event| (event.position.slot.0, event.position.index);
         (events.iter().map(place).collect(), end)
+    }
+
+    #[test]
+    fn a_rewound_buffer_takes_the_later_slots_again() {
+        let mut buffer = buffer_of(100);
+        for slot in 1..=3 {
+            buffer.add(Slot(slot), &events_of(slot, &["a"]));
+        }
+        assert!(rewind_events(buffer.clone(), Slot(5)).is_none());
+        let mut rewound = rewind_events(buffer, Slot(2)).unwrap();
+        rewound.add(Slot(2), &events_of(2, &["a", "b"]));
+        let page = rewound.page(&all(), Position::default(), 9);
+        assert_eq!(found(page), (vec![(1, 1), (2, 1), (2, 2)], Position::start_of(Slot(3))));
     }
 
     #[test]

@@ -41,6 +41,13 @@ impl LargeEvents {
         }
     }
 
+    /// Removes the events of the slots from `end` on.
+    pub(super) fn truncate(&mut self, end: Slot) {
+        self.contents.retain(|position, _| position.slot < end);
+        self.dropped.retain(|position| position.slot < end);
+        self.bytes = self.contents.values().map(Bytes::len).sum();
+    }
+
     /// The content of an event; `None` if it is small. If it was dropped, the error is the slot
     /// with which its watchers continue.
     pub(super) fn content(&self, position: Position) -> Result<Option<&Bytes>, Slot> {

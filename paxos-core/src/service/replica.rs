@@ -13,7 +13,7 @@ mod persistence;
 mod recent_batches;
 mod snapshot;
 pub(crate) mod streams;
-mod types;
+pub(crate) mod types;
 mod verification;
 
 pub use cursor::LogCursor;

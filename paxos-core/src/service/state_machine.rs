@@ -7,7 +7,7 @@ use serde::de::DeserializeOwned;
 use thiserror::Error;
 
 use crate::base::ids::{SessionId, Time};
-use crate::encoding::{Encoding, compact, marks};
+use crate::encoding::{Encoding, compact, marks, self_describing};
 use crate::extension::migrated::StoredPart;
 use crate::service::access::{Access, AccessContext};
 pub use crate::service::context::Context;
@@ -266,13 +266,18 @@ pub trait StateMachine: Default + Serialize + DeserializeOwned + Send + 'static 
 
     /// Decodes a state from a snapshot in the form of this version of the service.
     ///
+    /// During an upgrade, a later program writes its new fields into snapshots of
+    /// [`VERSION`](Self::VERSION). The default ignores them while they are empty, if the encoding
+    /// is self-describing.
+    ///
     /// # Errors
     /// [`RestoreError`] if the bytes are not a snapshot of this state machine.
     fn restore(snapshot: &[u8], version: u32) -> Result<Self, RestoreError> {
-        let _ = version;
         default_methods::note_restore::<Self>(snapshot);
         let decoded = if const { Self::ENCODING.is_compact() } {
             compact::decode_all(snapshot, usize::MAX)
+        } else if version == Self::VERSION && !Encoding::of(snapshot).is_compact() {
+            self_describing::decode_with_empty_fields(snapshot)
         } else {
             Encoding::decode(snapshot)
         };
@@ -304,6 +309,9 @@ pub trait StateMachine: Default + Serialize + DeserializeOwned + Send + 'static 
     const VERSION: u32 = 1;
 
     /// The first version that has this command. Default: 1.
+    ///
+    /// A node that has run the earlier program also refuses new variants of `Command` by itself.
+    /// It does not know nested variants or new fields.
     fn introduced_in(command: &Self::Command) -> u32 {
         let _ = command;
         1

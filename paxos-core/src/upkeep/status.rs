@@ -87,7 +87,8 @@ pub enum SettingRefusal {
 }
 
 impl UpkeepStatus {
-    /// The alarm while [`is_blocked`](Self::is_blocked).
+    /// The alarm while [`is_blocked`](Self::is_blocked). Clients recognise it by its text, which
+    /// therefore stays. The finding of the node names the call and the remedy.
     pub const BLOCKED: &str = "a call into the service does not return, so this node applies no \
         commands. If that does not end, restart the node";
 

@@ -1,8 +1,10 @@
 //! Compares the types of this program with those that have written the log and the snapshots.
 
 use super::Replica;
-use crate::encoding::Encoding;
+use super::snapshot::Snapshot;
 use crate::encoding::layout::{FieldCounts, TypeLayout};
+use crate::encoding::variants::CommandVariants;
+use crate::encoding::{Encoding, self_describing};
 use crate::extension::announcement::ServiceTypes;
 use crate::service::batch::decode;
 use crate::service::rejection::Rejection;
@@ -156,6 +158,24 @@ impl<S: StateMachine> Replica<S> {
         let is_default = is_known && Self::is_default_form(&sample, &bytes, S::ENCODING);
         is_default.then(TypeLayout::of::<S>)
     }
+}
+
+/// The variants of the commands in this program; `None` if they are no enum.
+pub fn command_variants<S: StateMachine>() -> Option<CommandVariants> {
+    let plain = CommandVariants::of_layout(&TypeLayout::of::<S::Command>());
+    if const { S::ENCODING.is_compact() } {
+        plain
+    } else {
+        plain.or_else(CommandVariants::of_tagged::<S::Command>)
+    }
+}
+
+/// Whether a replica writes content that an earlier program has not written for the same state and
+/// version. That program could not read it. `earlier` is its snapshot.
+pub fn adds_to_snapshot<S: StateMachine>(replica: &Replica<S>, earlier: &[u8]) -> bool {
+    Snapshot::decode(earlier).is_ok_and(|earlier| {
+        self_describing::has_more_content(&replica.encoded_machine(), earlier.machine)
+    })
 }
 
 pub(super) fn check_state_layout(
