@@ -3,6 +3,7 @@
 pub use crate::client::backup::{add_member_addresses, compare_history, forget_backups};
 pub use crate::client::basis::SharedBasis;
 pub use crate::client::drops::read_failure;
+pub use crate::client::error::is_timeout;
 pub use crate::client::health::backups::{BACKUP_LAG_MAX, CLOCK_TOLERANCE};
 pub use crate::client::health::{has_small_mtu, shortfall_of_running};
 pub use crate::client::pace::measured_timeout;

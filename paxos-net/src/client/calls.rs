@@ -366,7 +366,7 @@ impl Client {
     pub(super) fn postponed(&self, window: Option<&Window>, deadline: Instant) -> Instant {
         match window {
             Some(window) if self.timeout_round_trips > 0 => {
-                deadline.max(window.advanced() + self.inner.timeout)
+                deadline.max(window.advanced() + self.timeout)
             }
             _ => deadline,
         }
@@ -487,7 +487,7 @@ impl Client {
         call: &Call,
         decode: impl Fn(Response) -> Result<T, ClientError>,
     ) -> BTreeMap<NodeId, Result<T, ClientError>> {
-        let deadline = Instant::now() + self.inner.timeout.min(ALL_NODES_TIMEOUT);
+        let deadline = Instant::now() + self.timeout.min(ALL_NODES_TIMEOUT);
         let mut calls = JoinSet::new();
         for node in self.inner.nodes.addresses().into_keys() {
             let client = self.clone();

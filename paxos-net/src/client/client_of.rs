@@ -4,6 +4,7 @@ use std::fmt;
 use std::marker::PhantomData;
 use std::ops::Deref;
 use std::path::Path;
+use std::time::Duration;
 
 use paxos_core::{IdempotencyKey, Position, ReadLevel, SessionId, StateMachine, TopicFilter};
 use serde::de::DeserializeOwned;
@@ -56,6 +57,12 @@ impl<S: StateMachine> ClientOf<S> {
     pub fn from_cluster_file(path: impl AsRef<Path>) -> Result<Self, ClientError> {
         let client = Self::new(ClientConfig::beside(path.as_ref())?)?;
         Ok(client.with_adaptive_timeout(ClientConfig::TIMEOUT_ROUND_TRIPS))
+    }
+
+    /// See [`Client::with_timeout`].
+    #[must_use]
+    pub fn with_timeout(self, timeout: Duration) -> Self {
+        ClientOf { client: self.client.with_timeout(timeout), ..self }
     }
 
     /// See [`Client::with_adaptive_timeout`].

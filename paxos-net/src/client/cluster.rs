@@ -253,7 +253,7 @@ impl Client {
 
     /// The versions of all nodes, and which peers refuse them. Each node has at most 2 s to answer.
     pub async fn details(&self) -> BTreeMap<NodeId, Result<NodeDetails, ClientError>> {
-        let deadline = Instant::now() + self.inner.timeout.min(ALL_NODES_TIMEOUT);
+        let deadline = Instant::now() + self.timeout.min(ALL_NODES_TIMEOUT);
         let mut calls = JoinSet::new();
         for node in self.inner.nodes.addresses().into_keys() {
             let client = self.clone();
@@ -296,7 +296,7 @@ impl Client {
     }
 
     fn answers_of(&self, nodes: Vec<NodeId>) -> Boxed<'_, AnswersByNode> {
-        let deadline = Instant::now() + self.inner.timeout.min(ALL_NODES_TIMEOUT);
+        let deadline = Instant::now() + self.timeout.min(ALL_NODES_TIMEOUT);
         let mut calls = JoinSet::new();
         for node in nodes {
             let client = self.clone();

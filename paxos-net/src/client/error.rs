@@ -18,9 +18,8 @@ pub enum ClientError {
     /// The cluster was busy until the deadline. A client with a
     /// [call limit](crate::Client::with_call_limit) does not wait for it.
     #[error(
-        "the cluster was busy until the deadline, or the call limit is reached: send fewer \
-         requests at once, or allow more time. If this lasts, `status` shows what the nodes \
-         wait for"
+        "the cluster was busy until the deadline, or the call limit is reached. If `status` \
+         shows no fault, send fewer requests at once, or allow more time"
     )]
     Busy,
     /// The command, or the answer to a query, is too long.
@@ -189,6 +188,30 @@ impl ClientError {
         }
     }
 
+    /// The status with which an HTTP server should answer after this error, as that of a node does.
+    /// It is 504 if the outcome is unknown, so that only a request with an idempotency key is
+    /// repeated. [`certainly_not_applied`](Self::certainly_not_applied) covers the other statuses.
+    pub fn http_status(&self) -> u16 {
+        match self {
+            ClientError::Unknown { .. }
+            | ClientError::KeyedOutcomeUnknown(_)
+            | ClientError::ChangeOutcomeUnknown(_) => 504,
+            // Status 409 would promise that the request had no effect.
+            ClientError::Rejected(Rejection::RepeatDiffers) => 422,
+            ClientError::TooLarge { .. } => 413,
+            // `Suspected` gets 500: after 503, callers and proxies would try the next node.
+            error => match error.exit_code() {
+                1 => 409,
+                64 => 400,
+                69 => 503,
+                74 => 507,
+                75 => 429,
+                77 => 403,
+                _ => 500,
+            },
+        }
+    }
+
     /// The error as text. If only one node was asked, the text has only the reason of that node.
     pub fn reason(&self) -> String {
         match self {
@@ -239,6 +262,17 @@ impl From<Refused> for ClientError {
             | Refused::Rejoin { .. }
             | Refused::TransferFailed { .. }) => ClientError::Refused(refused),
         }
+    }
+}
+
+/// Whether a call has waited in vain, although a quorum may be up. A stuck service causes that.
+pub fn is_timeout(error: &ClientError) -> bool {
+    match error {
+        ClientError::Unavailable(Unavailable { reached, needed, .. }) => reached >= needed,
+        ClientError::Busy | ClientError::Unknown { .. } | ClientError::KeyedOutcomeUnknown(_) => {
+            true
+        }
+        _ => false,
     }
 }
 

@@ -13,7 +13,7 @@ mod cluster_file;
 mod cluster_status;
 mod delays;
 pub(crate) mod drops;
-mod error;
+pub(crate) mod error;
 mod event_stream;
 mod failover;
 pub(crate) mod health;
@@ -99,6 +99,8 @@ const UNCONFIRMED_SESSIONS_MAX: usize = 2;
 const SEND_TIME: Duration = Duration::from_millis(2);
 /// Time for the transport to send its last packets.
 const LAST_PACKETS_TIMEOUT: Duration = Duration::from_millis(10);
+/// The upper limit of [`Client::with_timeout`]: 100 years.
+const TIMEOUT_MAX: Duration = Duration::from_hours(100 * 365 * 24);
 
 /// The configuration of a client.
 #[derive(Clone, Debug)]
@@ -166,6 +168,8 @@ impl ClientConfig {
 #[derive(Clone)]
 pub struct Client {
     inner: Arc<Inner>,
+    /// See [`Client::with_timeout`].
+    timeout: Duration,
     /// See [`Client::with_adaptive_timeout`].
     timeout_round_trips: u32,
     /// See [`Client::with_call_limit`].
@@ -182,11 +186,20 @@ struct Inner {
     sightings: Arc<Sightings>,
     /// The connection of a snapshot download, between two chunks.
     download: Mutex<Option<Wire>>,
-    timeout: Duration,
     quic: quinn::Endpoint,
     /// Stale reads need a state that has applied every slot below this one.
     newest_read: AtomicU64,
     closed: Arc<AtomicBool>,
+}
+
+impl Inner {
+    fn set_credentials(&self, credentials: &Credentials) -> Result<(), ClientError> {
+        let dialer = self.nodes.dialer();
+        let config = tls_config(credentials, dialer.codec, &dialer.network.entropy)
+            .map_err(|error| ClientError::Configuration(error.to_string()))?;
+        *dialer.config.lock() = config;
+        Ok(())
+    }
 }
 
 impl Drop for Inner {
@@ -276,7 +289,6 @@ impl Client {
             windows: Windows::new(config.connections),
             sightings: Arc::default(),
             download: Mutex::default(),
-            timeout: config.timeout,
             quic,
             newest_read: AtomicU64::new(0),
             closed: Arc::default(),
@@ -285,13 +297,19 @@ impl Client {
         if credentials.are_stored() {
             tokio::spawn(renewal::watch(Arc::downgrade(&inner), credentials));
         }
-        Ok(Client { inner, timeout_round_trips: 0, call_limit: None, basis: None })
+        Ok(Client {
+            inner,
+            timeout: config.timeout,
+            timeout_round_trips: 0,
+            call_limit: None,
+            basis: None,
+        })
     }
 
     /// A client that shares the configuration of this one, with another identity at the node in
     /// this process.
     fn as_local(&self, local: LocalNode, sessions_max: usize) -> Self {
-        let Inner { service, nodes, timeout, quic, closed, .. } = &*self.inner;
+        let Inner { service, nodes, quic, closed, .. } = &*self.inner;
         let inner = Inner {
             service: service.clone(),
             nodes: nodes.as_local(local),
@@ -299,13 +317,20 @@ impl Client {
             windows: Windows::new(1),
             sightings: self.inner.sightings.clone(),
             download: Mutex::default(),
-            timeout: *timeout,
             quic: quic.clone(),
             newest_read: AtomicU64::new(0),
             closed: closed.clone(),
         };
         let basis = self.basis.as_ref().map(SharedBasis::for_other_identity);
         Client { inner: Arc::new(inner), basis, ..self.clone() }
+    }
+
+    /// Replaces [`ClientConfig::timeout`] for this clone of the client, and for its later clones.
+    /// All of them still share their connections and sessions.
+    #[must_use]
+    pub fn with_timeout(self, timeout: Duration) -> Self {
+        // A longer time could overflow a deadline.
+        Client { timeout: timeout.min(TIMEOUT_MAX), ..self }
     }
 
     /// Makes [`ClientConfig::timeout`] a minimum: each call gets at least this number of
@@ -328,7 +353,7 @@ impl Client {
 
     /// The present time limit for one call.
     pub fn timeout(&self) -> Duration {
-        self.inner.timeout.max(self.adaptive_timeout())
+        self.timeout.max(self.adaptive_timeout())
     }
 
     /// Uses another certificate for all new connections. Open connections continue.
@@ -336,11 +361,7 @@ impl Client {
     /// # Errors
     /// [`ClientError::Configuration`] if it cannot be used. The old one then stays in use.
     pub fn set_credentials(&self, credentials: &Credentials) -> Result<(), ClientError> {
-        let dialer = self.inner.nodes.dialer();
-        let config = tls_config(credentials, dialer.codec, &dialer.network.entropy)
-            .map_err(|error| ClientError::Configuration(error.to_string()))?;
-        *dialer.config.lock() = config;
-        Ok(())
+        self.inner.set_credentials(credentials)
     }
 
     /// Runs a command exactly once, in a session of this client, and returns the reply.
@@ -574,11 +595,11 @@ impl Client {
 
     /// A deadline with the time that an adaptive timeout adds now.
     fn extended(&self, deadline: Instant) -> Instant {
-        deadline + (self.timeout() - self.inner.timeout)
+        deadline + (self.timeout() - self.timeout)
     }
 
     fn deadline(&self) -> Instant {
-        Instant::now() + self.inner.timeout
+        Instant::now() + self.timeout
     }
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
-use crate::client::{Client, Inner};
+use crate::client::Inner;
 use crate::pki::credentials::Credentials;
 
 /// How often a client reads its certificate folder again.
@@ -17,8 +17,7 @@ pub(super) async fn watch(client: Weak<Inner>, mut credentials: Credentials) {
         sleep(INTERVAL).await;
         let Some(inner) = client.upgrade() else { return };
         if let Some(new) = credentials.reload().await {
-            let client = Client { inner, timeout_round_trips: 0, call_limit: None, basis: None };
-            client.set_credentials(&new).ok();
+            inner.set_credentials(&new).ok();
             credentials = new;
         }
     }

@@ -215,7 +215,7 @@ impl Endpoint {
             closing: AtomicBool::new(false),
             stop_callbacks: Default::default(),
         });
-        tokio::spawn(admission::accept(shared.clone()));
+        shared.spawn_essential("endpoint", admission::accept(shared.clone()));
         Ok(Endpoint { shared })
     }
 }

@@ -157,6 +157,13 @@ impl HealthFinding {
         HealthFinding { symptom, severity: symptom.severity(), node, text, progress: None }
     }
 
+    /// Whether the node applies no commands, because a call into its service does not return or a
+    /// hook ends each attempt at a slot. A repeat of a call at this node does not help.
+    pub fn is_stuck_service(&self) -> bool {
+        matches!(self.symptom, Symptom::Blocked | Symptom::HookFails)
+            && self.severity >= Severity::Unready
+    }
+
     /// Puts the most severe findings first.
     pub(crate) fn sort(findings: &mut [Self]) {
         findings.sort_by_key(|finding| (Reverse(finding.severity), finding.symptom, finding.node));
@@ -175,6 +182,8 @@ impl fmt::Display for HealthFinding {
         }
     }
 }
+
+impl std::error::Error for HealthFinding {}
 
 impl Symptom {
     /// The symptoms that a node can find alone.

@@ -28,7 +28,9 @@ pub(crate) async fn accept(shared: Arc<Shared>) {
             () = shared.clients.queues.exceeded.notified() => shared.clients.shorten_queues(),
             incoming = shared.quic.accept() => match incoming {
                 Some(incoming) => admit(&shared, &half_open, incoming),
-                None => return,
+                None if shared.is_closing() => return,
+                // The task in which quinn reads the socket has ended.
+                None => return shared.service.task_failed("endpoint"),
             },
         }
     }

@@ -47,7 +47,8 @@ impl Link {
         let state = Arc::new(LinkState::new(peer, shared.codec, &shared.limits));
         state.addresses.lock().insert(source, address);
         let (alive, watching) = watch::channel(());
-        tokio::spawn(keep_dialing(shared.clone(), state.clone(), peer_seen, watching));
+        let dialing = keep_dialing(shared.clone(), state.clone(), peer_seen, watching);
+        shared.spawn_essential("link to a peer", dialing);
         Link { state, _alive: Arc::new(alive) }
     }
 

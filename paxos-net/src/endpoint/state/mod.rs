@@ -54,6 +54,20 @@ pub(crate) struct Shared {
 /// Is called when the endpoint stops.
 pub(crate) type StopCallback = dyn Fn() + Send + Sync;
 
+/// Calls [`Service::task_failed`] if a panic drops it.
+struct PanicReport {
+    name: &'static str,
+    service: Arc<dyn Service>,
+}
+
+impl Drop for PanicReport {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            self.service.task_failed(self.name);
+        }
+    }
+}
+
 impl Shared {
     /// The first message to a client, with the negotiated protocol version.
     pub(crate) fn welcome(&self, version: u32) -> ClientWelcome {
@@ -73,6 +87,19 @@ impl Shared {
     /// Whether the endpoint is closing and must not dial any more.
     pub(crate) fn is_closing(&self) -> bool {
         self.closing.load(Ordering::Relaxed)
+    }
+
+    /// Starts a task that the endpoint cannot work without. The service learns of its panic.
+    pub(crate) fn spawn_essential(
+        &self,
+        name: &'static str,
+        task: impl Future<Output = ()> + Send + 'static,
+    ) {
+        let report = PanicReport { name, service: self.service.clone() };
+        tokio::spawn(async move {
+            let _during_task = report;
+            task.await;
+        });
     }
 
     /// Registers a callback for as long as it exists.

@@ -49,6 +49,12 @@ pub trait Service: Send + Sync + 'static {
     /// [`PeerRefusal::FormerLife`] or [`PeerRefusal::Removed`], this node must stop.
     fn refused(&self, by: NodeId, refusal: PeerRefusal);
 
+    /// A task that the endpoint needs has panicked, so this node must stop. `task` names it.
+    /// Default: does nothing.
+    fn task_failed(&self, task: &'static str) {
+        let _ = task;
+    }
+
     /// The runs of this node, which it sends with its hello. Default: none.
     fn ancestry(&self) -> Option<&RunAncestry> {
         None

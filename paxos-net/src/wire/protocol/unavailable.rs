@@ -31,9 +31,10 @@ impl Unavailable {
         match (total, reached < needed) {
             (0, _) => "the node knows no members yet: try again".to_owned(),
             (_, true) => format!("no quorum: reached {reached} of {total}, need {needed}"),
-            (_, false) => {
-                format!("no answer in time from a leader: reached {reached} of {total}; try again")
-            }
+            (_, false) => format!(
+                "no answer in time from a leader: reached {reached} of {total}; if `status` shows \
+                 no fault, try again"
+            ),
         }
     }
 }
