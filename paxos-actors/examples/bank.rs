@@ -103,8 +103,9 @@ async fn pay(
 
 /// Runs a node and a web server until one of them stops.
 pub async fn run(cluster_file: &Path, node: u64, address: &str) -> anyhow::Result<()> {
-    let mut node = Node::<Bank>::builder(cluster_file, NodeId(node)).start().await?;
-    let client = Data::new(node.client().typed::<Bank>()?);
+    let builder = Node::<Bank>::builder(cluster_file, NodeId(node)).restart_after_panics();
+    let node = builder.spawn_typed().await?;
+    let client = Data::new(node.client());
     let server = HttpServer::new(move || {
         App::new()
             .app_data(client.clone())

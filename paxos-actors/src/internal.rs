@@ -1,6 +1,7 @@
 //! Items that only the crates of this workspace need. They can change in any release.
 
 pub use crate::actors::log::queued_size;
+pub use crate::applier::failed_hook::HookOptions;
 pub use crate::applier::held::HeldEffects;
 pub use crate::applier::host::{ApplyHost, ApplyOutput, ApplyTimer};
 pub use crate::applier::start::OpenedGate;
@@ -20,6 +21,14 @@ pub use crate::log::evicted::EvictedLog;
 pub use crate::log::inspection::without_recovered_values;
 pub use crate::log::stored_gate::StoredGate;
 pub use crate::log::writer::{evicted_log, open_log};
+pub use crate::node::admin::backup::{MANIFEST, NewBackup, STATE, check_is_empty, claim_folder};
+pub use crate::node::admin::download::{SnapshotDownload, StateDecoder};
+pub use crate::node::admin::manifest::BackupManifest;
+pub use crate::node::admin::members::{admin_of_client, load_authority};
+pub use crate::node::admin::snapshot::{CopyListener, failure_of, save_snapshot};
+pub use crate::node::admin::spool::{Spool, SpoolFile};
+pub use crate::node::bootstrap::AUTHORITY_FOLDER;
+pub use crate::node::builder::in_supervised_process;
 pub use crate::node::rejoin::Rejoin;
 pub use crate::node::transfer::{
     TrialFailure, convert_state, has_database, read_plain_file, try_import, uses_database,

@@ -71,10 +71,10 @@
 //! same actors run on one thread, including the log's writes, and every run is reproducible.
 //!
 //! Invariant: a node never continues with some of its actors missing. If an actor stops
-//! unexpectedly or the log fails, [`Node::failed`] returns the reason. In release builds, a panic
-//! ends the process.
+//! unexpectedly or the log fails, [`Node::failed`] returns the reason. After a panic of its
+//! service, a node can [restart itself](NodeBuilder::restart_after_panics).
 #![warn(clippy::print_stdout, clippy::print_stderr)]
-#![cfg_attr(not(feature = "http"), allow(dead_code, reason = "only metrics read some figures"))]
+#![cfg_attr(not(feature = "http"), allow(dead_code, reason = "only the server reads some figures"))]
 
 mod actors;
 mod applier;
@@ -87,6 +87,7 @@ pub mod http;
 #[doc(hidden)]
 pub mod internal;
 pub mod log;
+mod monitor;
 pub mod node;
 mod runtime;
 mod shortage;

@@ -7,6 +7,7 @@ use clap::Args;
 use paxos_actors::service::SessionId;
 use paxos_app::exit::{Exit, Fault};
 use paxos_app::options::Common;
+use paxos_app::outage::with_stuck_service;
 use paxos_net::client::ClientError;
 
 use counter::{CounterCommand, CounterError, CounterService};
@@ -70,13 +71,16 @@ impl RequestOption {
         if matches!(result, Ok(_) | Err(ClientError::ReplyLost(_))) {
             client.close().await;
         }
+        let describe = |error| match error {
+            ClientError::Unknown { session, sequence, why } => {
+                let arguments: Vec<_> = std::env::args().collect();
+                unknown(&why, RequestId { session, sequence }, &arguments).into()
+            }
+            error => error.into(),
+        };
         match result {
             Ok(reply) => Ok(reply),
-            Err(ClientError::Unknown { session, sequence, why }) => {
-                let arguments: Vec<_> = std::env::args().collect();
-                Err(unknown(&why, RequestId { session, sequence }, &arguments).into())
-            }
-            Err(error) => Err(error.into()),
+            Err(error) => Err(with_stuck_service(&client, error, describe).await),
         }
     }
 }

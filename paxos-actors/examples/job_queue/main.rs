@@ -4,44 +4,38 @@
 //! ```text
 //! job_queue init my-cluster 127.0.0.1:7401,127.0.0.1:7402,127.0.0.1:7403
 //! job_queue serve my-cluster/cluster.toml 1 127.0.0.1:8080    # also nodes 2 and 3, on other ports
-//! curl http://127.0.0.1:8080/jobs -d 'send the invoice'
+//! curl http://127.0.0.1:8080/jobs -H 'Idempotency-Key: invoice-17' -d 'send the invoice'
+//! curl http://127.0.0.1:8080/jobs/at/1900000000 -d 'send a reminder'    # seconds since 1970
 //! curl http://127.0.0.1:8080/jobs
+//! curl http://127.0.0.1:8080/readyz    # also /livez and /metrics
 //! ```
 
 mod queue;
+mod routes;
 #[cfg(test)]
 mod tests;
+mod worker;
 
-use axum::extract::State;
-use axum::http::StatusCode;
-use axum::routing::get;
-use axum::{Json, Router};
-use paxos_actors::{ClientError, ClientOf, InitOptions, Node, NodeId, NodeOf, init};
+use std::time::Duration;
+
+use paxos_actors::{InitOptions, Node, NodeId, NodeOf, init};
 use tokio::net::TcpListener;
+use tokio::time::timeout;
 
-use crate::queue::{Command, Job, Queue, work};
+use crate::queue::{Job, Queue};
+use crate::worker::work;
 
-type Answer<T> = Result<Json<T>, (StatusCode, String)>;
+/// Long enough for the restarts with which the cluster drops a command that panics.
+const CALL_TIMEOUT: Duration = Duration::from_secs(20);
 
-async fn add(State(client): State<ClientOf<Queue>>, text: String) -> Answer<Option<Job>> {
-    client.execute(&Command::Add(text)).await.map(Json).map_err(unavailable)
-}
-
-async fn list(State(client): State<ClientOf<Queue>>) -> Answer<Queue> {
-    client.query(&()).await.map(Json).map_err(unavailable)
-}
-
-fn unavailable(error: ClientError) -> (StatusCode, String) {
-    (StatusCode::SERVICE_UNAVAILABLE, error.to_string())
-}
+const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Runs the worker and the web server until one of them or the node fails.
 async fn serve(node: NodeOf<Queue>, listener: TcpListener) -> anyhow::Result<()> {
     let print = async |job: Job| println!("job {}: {:?}", job.id, job.text);
-    let worker = tokio::spawn(node.lead(move |client, fence| work(client, fence, print)));
-    let routes = Router::new().route("/jobs", get(list).post(add)).with_state(node.client());
+    let worker = tokio::spawn(node.lead(move |client, _| work(client, print)));
     tokio::select! {
-        stopped = axum::serve(listener, routes) => Ok(stopped?),
+        stopped = axum::serve(listener, routes::of(node.clone())) => Ok(stopped?),
         failure = node.failed() => Err(failure.into()),
         // A leader without its worker would block the queue.
         Err(panic) = worker => Err(panic.into()),
@@ -50,6 +44,7 @@ async fn serve(node: NodeOf<Queue>, listener: TcpListener) -> anyhow::Result<()>
 
 #[tokio::main]
 async fn main() -> anyhow::Result<()> {
+    tracing_subscriber::fmt().with_max_level(tracing::Level::WARN).init();
     let words: Vec<String> = std::env::args().skip(1).collect();
     match words.iter().map(String::as_str).collect::<Vec<_>>()[..] {
         ["init", folder, addresses] => {
@@ -58,12 +53,17 @@ async fn main() -> anyhow::Result<()> {
             Ok(())
         }
         ["serve", file, id, address] => {
-            let node = Node::<Queue>::builder(file, NodeId(id.parse()?)).spawn_typed().await?;
+            let listener = TcpListener::bind(address).await?;
+            let builder = Node::<Queue>::builder(file, NodeId(id.parse()?)).restart_after_panics();
+            let node = builder.spawn_typed().await?.with_timeout(CALL_TIMEOUT);
             let result = tokio::select! {
-                result = serve(node.clone(), TcpListener::bind(address).await?) => result,
+                result = serve(node.clone(), listener) => result,
                 _ = tokio::signal::ctrl_c() => Ok(()),
             };
-            node.stop().await;
+            // A stop waits for a call into the service, which may never return.
+            if timeout(STOP_TIMEOUT, node.stop()).await.is_err() {
+                node.abort();
+            }
             result
         }
         _ => anyhow::bail!("init DIR A1,A2,A3 | serve CLUSTER_FILE NODE HTTP_ADDRESS"),

@@ -1,16 +1,18 @@
-//! The replicated queue, and the worker that only the leader runs.
+//! The replicated queue.
+//!
+//! It uses no timer. A job starts by a command, so the cluster can drop a start that panics, and
+//! the other jobs continue. A panic in `on_timer` would stop them all.
 
 use std::collections::{BTreeSet, VecDeque};
-use std::time::Duration;
 
-use paxos_actors::{ClientOf, Context, Encoding, ReadLevel, StateMachine, TopicFilter};
+use paxos_actors::{Context, Encoding, StateMachine};
 use serde::{Deserialize, Serialize};
 
 /// The topic of the event for a new job.
-const ADDED: &str = "added";
+pub const ADDED: &str = "added";
 
-/// Each job runs at most once. A job is interrupted if its worker has failed or was replaced: it
-/// may or may not have run.
+/// Each job runs at most once. A job is interrupted if it has failed, or if its worker has failed
+/// or was replaced: it may or may not have run.
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub struct Queue {
     pub waiting: VecDeque<Job>,
@@ -18,7 +20,7 @@ pub struct Queue {
     pub interrupted: BTreeSet<u64>,
     pub done: u64,
     pub last_id: u64,
-    /// The highest fencing number of a worker.
+    /// The highest fencing number in a `Claim`.
     pub fence: u64,
 }
 
@@ -26,17 +28,33 @@ pub struct Queue {
 pub struct Job {
     pub id: u64,
     pub text: String,
+    /// Its earliest start, in seconds since 1970. Version 1 has no such field.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub due: Option<u64>,
 }
 
 #[derive(Serialize, Deserialize)]
 pub enum Command {
     /// Replies with the new job.
     Add(String),
-    /// Replies with the next job, if there is one and the worker is the newest.
+    /// The workers of version 1 start the next job with this, so old logs contain it.
     Claim {
         fence: u64,
     },
     Finish {
+        id: u64,
+    },
+    /// Like `Add`, for a job that starts at this date or later.
+    AddAt {
+        text: String,
+        due: u64,
+    },
+    /// Replies with the job, if it waits and is due.
+    Start {
+        id: u64,
+    },
+    /// Counts an open job as interrupted.
+    Abandon {
         id: u64,
     },
 }
@@ -44,29 +62,44 @@ pub enum Command {
 impl StateMachine for Queue {
     const NAME: &'static str = "queue";
     const ENCODING: Encoding = Encoding::SelfDescribing;
+    const VERSION: u32 = 2;
     type Command = Command;
     type Reply = Option<Job>;
     type Query = ();
     type Answer = Queue;
 
+    fn introduced_in(command: &Command) -> u32 {
+        match command {
+            Command::Add(_) | Command::Claim { .. } | Command::Finish { .. } => 1,
+            Command::AddAt { .. } | Command::Start { .. } | Command::Abandon { .. } => 2,
+        }
+    }
+
     fn apply(&mut self, context: &mut Context<'_>, command: Command) -> Option<Job> {
         match command {
-            Command::Add(text) => {
-                self.last_id = context.first_number().max(self.last_id + 1);
-                self.waiting.push_back(Job { id: self.last_id, text });
-                context.publish(ADDED, &self.last_id);
-                self.waiting.back().cloned()
-            }
-            Command::Claim { fence } if fence < self.fence => None,
-            Command::Claim { fence } => {
-                self.fence = fence;
-                self.interrupted.extend(self.running.take());
-                self.waiting.pop_front().inspect(|job| self.running = Some(job.id))
+            Command::Add(text) => self.add(context, text, None),
+            Command::AddAt { text, due } => self.add(context, text, Some(due)),
+            // The date of the cluster decides, and not the clock of a worker.
+            Command::Start { id } => {
+                let now = context.date()?.as_secs();
+                let is_wanted = |job: &Job| job.id == id && job.due <= Some(now);
+                self.start(self.waiting.iter().position(is_wanted)?)
             }
             Command::Finish { id } => {
                 let was_running = self.running.take_if(|running| *running == id).is_some();
                 self.done += u64::from(was_running || self.interrupted.remove(&id));
                 None
+            }
+            Command::Abandon { id } => {
+                let place = self.waiting.iter().position(|job| job.id == id);
+                self.interrupted.extend(place.and_then(|at| self.waiting.remove(at)).map(|_| id));
+                self.interrupted.extend(self.running.take_if(|running| *running == id));
+                None
+            }
+            Command::Claim { fence } if fence < self.fence => None,
+            Command::Claim { fence } => {
+                self.fence = fence;
+                self.start(0)
             }
         }
     }
@@ -77,40 +110,16 @@ impl StateMachine for Queue {
 }
 
 impl Queue {
-    pub fn is_idle(&self) -> bool {
-        self.waiting.is_empty() && self.running.is_none()
+    fn add(&mut self, context: &mut Context<'_>, text: String, due: Option<u64>) -> Option<Job> {
+        self.last_id = context.first_number().max(self.last_id + 1);
+        self.waiting.push_back(Job { id: self.last_id, text, due });
+        context.publish(ADDED, &self.last_id);
+        self.waiting.back().cloned()
     }
-}
 
-/// Performs jobs until it is cancelled.
-pub async fn work<F: Future<Output = ()>>(
-    client: ClientOf<Queue>,
-    fence: u64,
-    perform: impl Fn(Job) -> F,
-) {
-    loop {
-        if step(&client, fence, &perform).await.is_err() {
-            tokio::time::sleep(Duration::from_millis(100)).await;
-        }
+    /// Starts the waiting job at this position.
+    fn start(&mut self, position: usize) -> Option<Job> {
+        self.interrupted.extend(self.running.take());
+        self.waiting.remove(position).inspect(|job| self.running = Some(job.id))
     }
-}
-
-async fn step<F: Future<Output = ()>>(
-    client: &ClientOf<Queue>,
-    fence: u64,
-    perform: impl Fn(Job) -> F,
-) -> anyhow::Result<()> {
-    let read = client.read(&(), ReadLevel::Linearizable).await?;
-    if read.answer.is_idle() {
-        let topics = [TopicFilter::Exact(ADDED.to_owned())];
-        client.watch::<u64>(topics, read.position()).next().await.transpose()?;
-        return Ok(());
-    }
-    // The claim is in the log before the job runs, so no later leader runs the job again.
-    if let Some(job) = client.execute(&Command::Claim { fence }).await? {
-        let id = job.id;
-        perform(job).await;
-        client.execute(&Command::Finish { id }).await?;
-    }
-    Ok(())
 }

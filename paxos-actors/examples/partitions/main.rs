@@ -103,7 +103,9 @@ fn cluster_files(folder: &Path) -> anyhow::Result<Vec<PathBuf>> {
 async fn spawn_nodes(folder: &Path, host: NodeId) -> anyhow::Result<Vec<NodeHandle>> {
     let mut nodes = Vec::new();
     for file in cluster_files(folder)? {
-        nodes.push(Node::<PartitionEntries>::builder(file, host).spawn().await?);
+        nodes.push(
+            Node::<PartitionEntries>::builder(file, host).restart_after_panics().spawn().await?,
+        );
     }
     Ok(nodes)
 }

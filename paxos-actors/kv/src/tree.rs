@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind};
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 use std::sync::{Arc, Weak};
 use std::thread::{self, JoinHandle};
@@ -10,6 +11,7 @@ use std::time::{Duration, Instant};
 use fjall::{Readable, SeqNo};
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use paxos_actors::database::SyncCallback;
+use paxos_actors::internal::StoreDiskError;
 
 use crate::deleted_bytes::{DeletedBytes, NOTABLE_BYTES, deleted_by};
 use crate::files::{ChangeBatch, TreeFiles, TreeShape};
@@ -100,7 +102,7 @@ struct TreeWork {
     /// Changes that are no batch yet, and whether the last such ones would free space.
     preview: Option<Changes>,
     wants_batch: bool,
-    fault: Option<Arc<io::Error>>,
+    fault: Option<io::Error>,
     is_closing: bool,
 }
 
@@ -137,7 +139,9 @@ impl Tree {
         let shared = self.shared.clone();
         let run = move || {
             system::lower_priority();
-            run(&shared).unwrap_or_else(|error| shared.fail(error));
+            let panicked = |_| Err(io::Error::other("a thread of the store has panicked"));
+            let ended = catch_unwind(AssertUnwindSafe(|| run(&shared))).unwrap_or_else(panicked);
+            ended.unwrap_or_else(|error| shared.fail(error));
         };
         self.threads.push(thread::Builder::new().name(name.to_owned()).spawn(run)?);
         Ok(())
@@ -220,7 +224,8 @@ impl Drop for Tree {
 
 impl TreeWork {
     fn check(&self) -> io::Result<()> {
-        self.fault.as_ref().map_or(Ok(()), |fault| Err(io::Error::new(fault.kind(), fault.clone())))
+        let Some(fault) = &self.fault else { return Ok(()) };
+        Err(io::Error::new(fault.kind(), StoreDiskError(fault.to_string())))
     }
 
     fn table_delay(&self) -> Duration {
@@ -262,7 +267,7 @@ impl SharedTree {
 
     fn fail(&self, error: io::Error) {
         let mut work = self.work.lock();
-        work.fault.get_or_insert(Arc::new(error));
+        work.fault.get_or_insert(error);
         let waiting: Vec<_> = work.batches.iter_mut().flat_map(|batch| batch.1.drain(..)).collect();
         drop(work);
         self.changed.notify_all();

@@ -5,6 +5,7 @@
 
 use std::fs::File;
 use std::io;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, mpsc};
@@ -13,6 +14,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use paxos_actors::database::SyncCallback;
+use paxos_actors::internal::StoreDiskError;
 use rusqlite::{Connection, ErrorCode};
 
 use crate::connection::{GuardedConnection, SyncMode};
@@ -88,7 +90,13 @@ impl Checkpointer {
         let (jobs, queue) = mpsc::channel();
         let log = shared.clone();
         let size = pages.clone();
-        let work = move || log.run_all(&queue, &size);
+        let work = move || {
+            if catch_unwind(AssertUnwindSafe(|| log.run_all(&queue, &size))).is_err() {
+                log.fault
+                    .lock()
+                    .get_or_insert("the thread for checkpoints has panicked".to_owned());
+            }
+        };
         let thread = Some(thread::Builder::new().name("checkpoints".to_owned()).spawn(work)?);
         Ok(Checkpointer {
             shared,
@@ -248,7 +256,8 @@ impl SharedLog {
     }
 
     fn check(&self) -> io::Result<()> {
-        self.fault.lock().clone().map_or(Ok(()), |fault| Err(io::Error::other(fault)))
+        let fault = self.fault.lock().clone();
+        fault.map_or(Ok(()), |fault| Err(io::Error::other(StoreDiskError(fault))))
     }
 }
 

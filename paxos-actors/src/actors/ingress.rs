@@ -480,6 +480,10 @@ impl Service for Ingress {
         self.router.send_local(LocalMessage::PortClosed { node: peer });
     }
 
+    fn task_failed(&self, task: &'static str) {
+        self.router.fail(Failure::Actor(task));
+    }
+
     fn refused(&self, by: NodeId, refusal: PeerRefusal) {
         if matches!(
             refusal,

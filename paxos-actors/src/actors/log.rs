@@ -520,7 +520,7 @@ pub(crate) mod tests {
                 ForkCheck::new(NodeId(1), &[]),
                 nobody.clone().recipient(),
             ),
-            upkeep: UpkeepHandle::new(nobody.clone().recipient(), status),
+            upkeep: UpkeepHandle::new(nobody.clone().recipient(), status, Arc::default()),
             chosen_log: ChosenLog {
                 retained: Default::default(),
                 learner: None,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix::{Actor, ActorContext, Context, Handler, Recipient};
-use paxos_core::upkeep::{Paths, Readings, UpkeepEffect, UpkeepInput, UpkeepStatus};
+use paxos_core::upkeep::{Paths, Readings, UpkeepEffect, UpkeepInput};
 use paxos_core::{
     Effect, ExtendedEffect, ExtendedInput, Measurements, NodeId, RoleKind, Time, Upkeep,
     format_duration,
@@ -16,6 +16,7 @@ use super::role::MAILBOX;
 use crate::runtime::failure::Failure;
 use crate::runtime::messages::GatewayInput;
 use crate::runtime::router::SharedRouter;
+use crate::runtime::stuck_call::StuckCall;
 use crate::runtime::upkeep::{ExtendedRoleInput, ForUpkeep, LinksMeasured, RaiseFormat};
 
 // The names of the duties in the log and in `RUST_LOG`.
@@ -187,7 +188,8 @@ impl UpkeepActor {
             UpkeepEffect::ReportHistory(peer) => router.forks.send_report(peer, peers),
             UpkeepEffect::Diverged(why) => tracing::error!(target: HASHES_TARGET, %why, "alarm"),
             UpkeepEffect::Blocked(true) => {
-                tracing::error!(target: BLOCKED_TARGET, why = UpkeepStatus::BLOCKED, "alarm");
+                let why = StuckCall::blocked(router.upkeep.call().place()).to_string();
+                tracing::error!(target: BLOCKED_TARGET, why, "alarm");
             }
             UpkeepEffect::Blocked(false) => {
                 tracing::info!(target: BLOCKED_TARGET, "the call into the service has returned");

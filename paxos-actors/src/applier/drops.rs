@@ -9,7 +9,9 @@ use paxos_net::FailedCommand;
 
 use super::Applier;
 use super::host::{ApplyHost, ApplyOutput, ApplyTimer};
+use crate::runtime::failure_reports::LOG_TARGET;
 use crate::runtime::service::ApplyError;
+use crate::runtime::stuck_call::StuckCall;
 
 impl Applier {
     /// Passes a message of another replica to the gate. The driver then tries further steps.
@@ -53,6 +55,7 @@ impl Applier {
         if lacks_space != self.drops.lacks_space {
             self.publish_drops(DropStatus { lacks_space, ..DropStatus::clone(&self.drops) }, host);
         }
+        self.report_failed_hook(host);
         Ok(())
     }
 
@@ -76,6 +79,16 @@ impl Applier {
         host.send(ApplyOutput::Drops(history.places().to_vec()));
         let recent = history.recent().to_vec();
         self.publish_drops(DropStatus { count, recent, ..DropStatus::default() }, host);
+    }
+
+    pub(super) fn report_failed_hook(&mut self, host: &mut dyn ApplyHost) {
+        if self.failed_hook() != self.drops.failed_hook.as_ref() {
+            let failed_hook = self.failed_hook().cloned();
+            if let Some(wait) = &failed_hook {
+                tracing::error!(target: LOG_TARGET, "{}", StuckCall::of_hook(wait).with_cause());
+            }
+            self.publish_drops(DropStatus { failed_hook, ..DropStatus::clone(&self.drops) }, host);
+        }
     }
 
     fn will_poll(&self) -> bool {

@@ -6,6 +6,7 @@
 //! and [`Applier::continue_waiting`].
 
 mod drops;
+pub(crate) mod failed_hook;
 pub(crate) mod held;
 pub(crate) mod host;
 mod queries;
@@ -20,7 +21,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use paxos_core::internal::DropStatus;
+use paxos_core::internal::{DropStatus, HookWait};
 use paxos_core::upkeep::{AppliedSlots, UpkeepInput};
 use paxos_core::{Applied, Effect, KeyLimits, Slot, SnapshotSchedule, Time, Value};
 
@@ -231,6 +232,11 @@ impl Applier {
         &self.held
     }
 
+    /// The hook that keeps failing in the next slot.
+    pub fn failed_hook(&self) -> Option<&HookWait> {
+        self.runner.failed_hook(self.replica.next())
+    }
+
     /// The watchers, and the newest events.
     pub fn watches(&self) -> &Watches {
         &self.watches
@@ -312,7 +318,7 @@ impl Applier {
             None => Ok(false),
             Some(_) if !host.store().has_room(&*self.replica) => Ok(false),
             Some(Effect::Apply { value, .. }) if !host.has_stopped() => {
-                self.runner.admit(&mut *self.replica, value)
+                self.runner.admit(&mut *self.replica, value, host)
             }
             Some(_) => Ok(true),
         }

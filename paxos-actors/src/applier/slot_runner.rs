@@ -1,11 +1,15 @@
 //! Runs slots as the [`DropGate`] allows, and logs holds and drops.
 
+use std::cell::RefCell;
 use std::rc::Rc;
 
-use paxos_core::internal::{CommandPlace, DropGate, GateDecision, GateOptions, SlotAttempt};
-use paxos_core::{Applied, Slot, Value};
+use paxos_core::internal::{
+    CommandPlace, DropGate, GateDecision, GateOptions, HookWait, SlotAttempt,
+};
+use paxos_core::{Applied, Slot, Time, Value};
 use paxos_net::FailedCommand;
 
+use super::failed_hook::{HookOptions, HookWatch};
 use super::host::ApplyHost;
 use crate::log::stored_gate::StoredGate;
 use crate::log::{Disk, DiskError, OpenError};
@@ -17,6 +21,8 @@ use crate::runtime::service::{AnyReplica, ApplyError, SlotWatch};
 pub(super) struct SlotRunner {
     stored: StoredGate,
     reports: FailureReports,
+    /// `None` unless a hook may have ended the last run, and the first new slot is still to come.
+    hooks: Option<HookWatch>,
     /// Whether the slot that was admitted last is watched.
     is_watched: bool,
     /// This run has logged a hold, and is not past its slot yet.
@@ -29,11 +35,22 @@ impl SlotRunner {
     pub(super) fn open(
         disk: Option<Box<dyn Disk + Send>>,
         options: GateOptions,
+        hook_options: Option<HookOptions>,
     ) -> Result<Self, OpenError> {
-        let reports = FailureReports::new(disk.as_ref().and_then(|disk| disk.for_replica()));
+        let same_disk = || disk.as_ref().and_then(|disk| disk.for_replica());
+        let reports = FailureReports::new(same_disk());
+        let for_hooks = hook_options.and_then(|options| Some((same_disk()?, options)));
         let stored = StoredGate::open(disk, options)?;
+        let hooks = for_hooks.and_then(|(disk, options)| HookWatch::open(disk, options, &stored));
         let replays_below = stored.gate().note().completed_below;
-        Ok(SlotRunner { stored, reports, is_watched: false, has_logged_hold: false, replays_below })
+        Ok(SlotRunner {
+            stored,
+            reports,
+            hooks,
+            is_watched: false,
+            has_logged_hold: false,
+            replays_below,
+        })
     }
 
     pub(super) fn gate(&self) -> &DropGate {
@@ -46,6 +63,18 @@ impl SlotRunner {
 
     pub(super) fn failed_command(&mut self, place: CommandPlace) -> Option<FailedCommand> {
         self.reports.read(place)
+    }
+
+    /// The node has started.
+    pub(super) fn connect(&mut self, now: Time) {
+        if let Some(hooks) = &mut self.hooks {
+            hooks.begin_wait(now);
+        }
+    }
+
+    /// The hook that keeps failing in the slot `next`.
+    pub(super) fn failed_hook(&self, next: Slot) -> Option<&HookWait> {
+        self.hooks.as_ref()?.failure(next)
     }
 
     /// Passes a chosen value to the gate. The value may drop a command of an earlier slot.
@@ -66,6 +95,7 @@ impl SlotRunner {
         &mut self,
         replica: &mut dyn AnyReplica,
         value: &Value,
+        host: &dyn ApplyHost,
     ) -> Result<bool, ApplyError> {
         let slot = replica.next();
         let had_hold = self.gate().holds();
@@ -75,6 +105,9 @@ impl SlotRunner {
             if !had_hold && self.gate().holds() {
                 self.report_hold(replica, value);
             }
+            return Ok(false);
+        }
+        if self.hooks.as_ref().is_some_and(|hooks| hooks.delays(slot, host.now())) {
             return Ok(false);
         }
         for place in self.gate().ledger().drops_in(slot, slot.next()) {
@@ -92,24 +125,41 @@ impl SlotRunner {
         value: &Value,
         host: &mut dyn ApplyHost,
     ) -> Result<Applied, ApplyError> {
+        let attempt = self.hooks.as_ref().and_then(|hooks| hooks.attempt(slot));
+        if !self.is_watched && attempt.is_none() {
+            return host.run(replica, slot, value, None);
+        }
+        let attempt = attempt.map(|attempt| Rc::new(RefCell::new(attempt)));
+        let end_hook = || {
+            if let Some(attempt) = &attempt {
+                attempt.borrow_mut().on_return();
+            }
+        };
         let mut noted = Ok(());
-        let mut on_command = |index| {
-            if noted.is_ok() {
+        let mut on_command = |index: Option<u32>| {
+            end_hook();
+            if self.is_watched && noted.is_ok() {
                 noted = self.stored.update(|gate| gate.on_command(index));
             }
         };
-        let watch = if self.is_watched {
-            let reports = self.reports.clone();
-            Some(SlotWatch {
-                on_command: &mut on_command,
-                on_failure: Rc::new(move |command, cause: &str| {
-                    reports.clone().store(slot, command, Some(cause))
-                }),
-            })
-        } else {
-            None
+        let reports = self.is_watched.then(|| self.reports.clone());
+        let recording = attempt.clone();
+        let watch = SlotWatch {
+            on_command: &mut on_command,
+            on_failure: Rc::new(move |command, cause: &str| {
+                if let Some(mut reports) = reports.clone() {
+                    reports.store(slot, command, Some(cause));
+                }
+            }),
+            on_hook: Rc::new(move |hook, cause: Option<&str>| {
+                if let Some(attempt) = &recording {
+                    attempt.borrow_mut().on_hook(hook, cause);
+                }
+            }),
         };
-        let applied = host.run(replica, slot, value, watch)?;
+        let applied = host.run(replica, slot, value, Some(watch));
+        end_hook();
+        let applied = applied?;
         noted?;
         Ok(applied)
     }
@@ -117,6 +167,7 @@ impl SlotRunner {
     /// Invariant: this precedes every reply, answer, event, commit and snapshot with the slot.
     pub(super) fn complete(&mut self, slot: Slot) -> Result<(), ApplyError> {
         self.stored.update(|gate| gate.on_completed(slot))?;
+        self.hooks.take_if(|hooks| hooks.ends_with(slot));
         if slot >= self.replays_below {
             self.report_drops(slot);
         }

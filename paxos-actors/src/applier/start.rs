@@ -9,6 +9,7 @@ use paxos_core::{
     Effect, EventBufferOptions, ForkCheck, Learner, Recovered, SnapshotSchedule, Time,
 };
 
+use super::failed_hook::HookOptions;
 use super::held::HeldEffects;
 use super::host::{ApplyHost, ApplyOutput};
 use super::slot_runner::SlotRunner;
@@ -17,20 +18,23 @@ use super::{Applier, ApplyStep};
 use crate::log::writer::evicted_log;
 use crate::log::{Disk, DiskError, Log, OpenError};
 use crate::runtime::service::{ApplyError, BoxedReplica};
+use crate::runtime::supervision::KeptEvents;
 
 /// The gate of a starting node, before its replica exists.
 pub struct OpenedGate(SlotRunner);
 
 impl OpenedGate {
-    /// Reads the note and the ledger. Without a disk, the gate agrees to no drop.
+    /// Reads the note and the ledger. Without a disk, the gate agrees to no drop. With `hooks`, the
+    /// replica waits before a slot in which a hook keeps failing.
     ///
     /// # Errors
     /// If the disk fails, or if the ledger is lost.
     pub fn open(
         disk: Option<Box<dyn Disk + Send>>,
         options: GateOptions,
+        hooks: Option<HookOptions>,
     ) -> Result<Self, OpenError> {
-        SlotRunner::open(disk, options).map(OpenedGate)
+        SlotRunner::open(disk, options, hooks).map(OpenedGate)
     }
 }
 
@@ -64,6 +68,12 @@ impl Applier {
             timers: Vec::new(),
             replica,
         })
+    }
+
+    /// Continues with the events of the last run in this process, and leaves its own to the next.
+    /// Call it before the replay.
+    pub(crate) fn keep_events_in(&mut self, kept: KeptEvents) {
+        self.watches.keep_events_in(kept);
     }
 
     /// The first pass over the chosen values of the log: the gate must know all verdicts before
@@ -115,6 +125,8 @@ impl Applier {
         self.advanced = (self.replica.time(), host.now());
         host.send(ApplyOutput::Upkeep(UpkeepInput::Keys(Box::new(self.replica.key_usage()))));
         host.on_restored(&*self.replica);
+        self.runner.connect(host.now());
+        self.report_failed_hook(host);
         self.limit_held(host);
     }
 }

@@ -11,6 +11,7 @@ use paxos_net::protocol::{ClientResponse, Refused, Response, Unavailable};
 
 use super::topic_index::TopicIndex;
 use crate::runtime::messages::WatchRequest;
+use crate::runtime::supervision::KeptEvents;
 
 /// Limits for the watchers of a node, in addition to those of [`EventBufferOptions`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -64,6 +65,17 @@ pub struct Watches {
     last: u64,
     bytes: usize,
     bytes_by_identity: BTreeMap<Arc<str>, usize>,
+    /// Gets the newest events at the end of this run.
+    kept: Option<KeptEvents>,
+}
+
+impl Drop for Watches {
+    fn drop(&mut self) {
+        if let Some(kept) = &self.kept {
+            let empty = EventBuffer::new(EventBufferOptions::default(), Slot::FIRST);
+            kept.store(std::mem::replace(&mut self.recent, empty));
+        }
+    }
 }
 
 impl Watches {
@@ -81,7 +93,16 @@ impl Watches {
             last: 0,
             bytes: 0,
             bytes_by_identity: BTreeMap::new(),
+            kept: None,
         }
+    }
+
+    /// Takes the events of the last run that precede the next slot, and leaves its own in `kept`.
+    pub(super) fn keep_events_in(&mut self, kept: KeptEvents) {
+        if let Some(earlier) = kept.take_before(self.recent.next()) {
+            self.recent = earlier;
+        }
+        self.kept = Some(kept);
     }
 
     /// The newest events.

@@ -45,6 +45,9 @@ pub struct NodeSettings {
     /// The node agrees to no drop. A command at which every replica fails then stops the cluster
     /// until the program is corrected. Default: false.
     pub never_drop: bool,
+    /// See [`NodeBuilder::restart_after_panics`](crate::NodeBuilder::restart_after_panics).
+    /// Default: false.
+    pub restart_after_panics: bool,
     /// Has no effect. Every call into a service runs on the thread of the state machine.
     pub short_calls: Option<bool>,
     /// Among the nodes that work, one with the highest number leads. Default: 0.

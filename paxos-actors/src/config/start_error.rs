@@ -129,6 +129,12 @@ pub enum StartError {
     /// The node has lost its data, and needs an operator for this reason.
     #[error("the node does not rejoin: {0}")]
     Rejoin(String),
+    /// The node has `restart_after_panics`, but runs on a thread of the application.
+    #[error(
+        "only a node of `NodeBuilder::spawn` can restart itself: use that method, or turn \
+         `restart_after_panics` off"
+    )]
+    CannotRestart,
 }
 
 impl StartError {
@@ -155,6 +161,15 @@ impl StartError {
                 | StartError::Bind(BindError::OtherHost { .. })
                 | StartError::HttpAddressMissing(_)
         )
+    }
+
+    /// Whether the service has failed in a slot, so that further starts lead to a drop or a wait.
+    pub(crate) fn is_failure_in_slot(&self) -> bool {
+        match self {
+            StartError::Panicked(_) => true,
+            StartError::Database(error) => error.is_in_slot(),
+            _ => false,
+        }
     }
 
     /// Whether data of the node is certainly missing or damaged. An error of the system, a foreign

@@ -87,6 +87,43 @@ impl From<DatabaseDamage> for io::Error {
 #[error("{0}")]
 pub struct StoreDiskError(pub String);
 
+/// An error of the service in a slot, whose text begins with that place.
+#[derive(Debug, Error)]
+#[error("{0}")]
+struct SlotError(String);
+
+impl DatabaseError {
+    /// Whether the service may have caused it, and not the disk.
+    pub(crate) fn is_of_service(&self) -> bool {
+        matches!(self, DatabaseError::Io { source, .. } if !is_of_disk(source))
+    }
+
+    /// Whether the service has caused it in a slot.
+    pub(crate) fn is_in_slot(&self) -> bool {
+        let DatabaseError::Io { source, .. } = self else { return false };
+        source.get_ref().is_some_and(|cause| cause.is::<SlotError>())
+    }
+}
+
+/// The error with another text. An error of the disk remains one.
+pub(crate) fn reworded(error: &io::Error, text: String) -> io::Error {
+    if is_of_disk(error) {
+        io::Error::new(error.kind(), StoreDiskError(text))
+    } else {
+        io::Error::new(error.kind(), text)
+    }
+}
+
+/// The error with its place in the log.
+pub(crate) fn located(error: &io::Error, place: &str) -> io::Error {
+    let text = format!("{place}: {error}");
+    if is_of_disk(error) {
+        reworded(error, text)
+    } else {
+        io::Error::new(error.kind(), SlotError(text))
+    }
+}
+
 /// After such an error the next command would fail too, so none is blamed for it.
 pub fn is_of_disk(error: &io::Error) -> bool {
     use ErrorKind::{QuotaExceeded, ReadOnlyFilesystem, StorageFull};
@@ -114,6 +151,20 @@ fn advice(error: &io::Error) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_error_of_the_disk_is_no_fault_of_the_service_in_any_place() {
+        let failed = |source| DatabaseError::Io { path: "database".into(), source };
+        let of_disk = io::Error::from_raw_os_error(5);
+        for error in [located(&of_disk, "in slot 7"), reworded(&of_disk, "in a commit".into())] {
+            let error = failed(error);
+            assert!(!error.is_of_service() && !error.is_in_slot(), "{error}");
+        }
+        let of_service = io::Error::other("no such table");
+        assert!(failed(located(&of_service, "in slot 7")).is_in_slot());
+        let elsewhere = failed(of_service);
+        assert!(elsewhere.is_of_service() && !elsewhere.is_in_slot());
+    }
 
     #[test]
     fn certain_damage_gets_no_advice_about_commands() {

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use paxos_core::{Rejection, Replica, Slot, StateMachine};
 use serde::{Deserialize, Serialize};
 
+use super::error::located;
 use super::hook_failures::{FailedHook, HookFailures};
 use super::reader::DatabaseReader;
 use super::refusal::ServiceRefusal;
@@ -233,8 +234,7 @@ impl Database {
 
     /// Adds the place in the log to the error.
     pub(crate) fn locate_error(&mut self, place: &str) {
-        let located = |error: io::Error| io::Error::new(error.kind(), format!("{place}: {error}"));
-        self.error = self.error.take().map(located);
+        self.error = self.error.take().map(|error| located(&error, place));
     }
 
     pub(super) fn take_refusal(&mut self) -> Option<ServiceRefusal> {

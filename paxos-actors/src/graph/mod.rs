@@ -20,6 +20,7 @@ use crate::actors::state::database::folder::DatabaseFolder;
 use crate::config::cluster_file::ClusterFile;
 use crate::config::settings::NodeSettings;
 use crate::runtime::service::AnyService;
+use crate::runtime::supervision::NodeSupervision;
 
 /// Everything that configures the actors of a node.
 pub(crate) struct GraphConfig {
@@ -34,4 +35,5 @@ pub(crate) struct GraphConfig {
     pub(crate) address: String,
     /// The address to listen on, if it differs.
     pub(crate) bind: Option<SocketAddr>,
+    pub(crate) supervision: NodeSupervision,
 }

@@ -1,6 +1,9 @@
 //! Reads the log and the snapshots of a node, before any actor runs.
 
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::sync::LazyLock;
 use std::time::{Duration, Instant};
+use std::{env, fs};
 
 use parking_lot::Mutex;
 use paxos_core::internal::{GateOptions, is_evicted};
@@ -15,8 +18,10 @@ use super::replay::{LOG_TARGET, replay};
 use crate::actors::state::database::commits::Committer;
 use crate::actors::state::database::retention::Retention;
 use crate::applier::Applier;
+use crate::applier::failed_hook::HookOptions;
 use crate::applier::start::OpenedGate;
 use crate::config::start_error::StartError;
+use crate::log::known_commands::KnownCommands;
 use crate::log::writer::{evicted_log, open_log};
 use crate::log::{Disk, Log, OpenError, Snapshots, StateFile};
 use crate::runtime::service::BoxedReplica;
@@ -29,6 +34,9 @@ const COMMIT_BYTES: u64 = 1 << 20;
 
 /// The default of the setting `log_memory_bytes`.
 const LOG_MEMORY_BYTES: usize = 32 << 20;
+
+/// A replica tries a slot with a failed hook again after this time, and later after longer ones.
+const FIRST_HOOK_WAIT: Duration = Duration::from_secs(10);
 
 /// What the data directory says about this run of a node.
 pub(super) struct Run {
@@ -49,6 +57,7 @@ pub(super) struct Run {
     pub(super) divergence: DivergenceCheck,
     /// The forks that the node has stored.
     pub(super) forks: ForkCheck,
+    pub(super) commands: KnownCommands,
 }
 
 impl Run {
@@ -66,6 +75,7 @@ pub(super) fn recover(
     let GraphConfig { service, cluster, me, settings, .. } = config;
     service.check_runs(&cluster.service, cluster.service_version)?;
     let for_replica = log.for_replica();
+    let for_commands = log.for_replica();
     let memory_bytes = settings.log_memory_bytes.unwrap_or(LOG_MEMORY_BYTES);
     let (log, recovered, identity) =
         open_log(log, cluster.cluster, *me, cluster.log.clone(), Some(memory_bytes))?;
@@ -82,9 +92,10 @@ pub(super) fn recover(
     let recover = || {
         let mut options = GateOptions::new(*me, log.incarnation());
         options.consents = !settings.never_drop;
+        let hooks = config.supervision.expects_restarts.then(hook_options);
         State::recover(
             config,
-            StateFiles { snapshots, gate: OpenedGate::open(for_replica, options)? },
+            StateFiles { snapshots, gate: OpenedGate::open(for_replica, options, hooks)? },
             &recovered,
             configurations.clone(),
             &forks,
@@ -93,6 +104,11 @@ pub(super) fn recover(
         )
     };
     let state = identity.role.learns().then(recover).transpose()?;
+    // Only a program that has replayed the log may speak for its version.
+    let commands = for_commands.filter(|_| state.is_some()).map(|mut disk| {
+        KnownCommands::update(&mut *disk, service.version, (service.command_variants)())
+    });
+    let commands = commands.transpose().map_err(|error| OpenError::Log(error.into()))?;
     let membership = match &state {
         Some(state) => state.learner.membership_status(),
         None => MembershipStatus { configurations, settled: true },
@@ -111,6 +127,7 @@ pub(super) fn recover(
         next,
         divergence,
         forks,
+        commands: commands.unwrap_or_default(),
     };
     Ok((run, log, state))
 }
@@ -173,6 +190,7 @@ impl State {
         let schedule = SnapshotSchedule::new(options.every_bytes, newest_bytes);
         let mut applier =
             Applier::new(replica, gate, schedule, EventBufferOptions::default(), log)?;
+        applier.keep_events_in(config.supervision.events.clone());
         applier.learn(&mut learner, recovered, forks).map_err(OpenError::from)?;
         service.check_runs(service.name, learner.configurations().newest().1.service_version)?;
         let database = folder.clone().map(|folder| {
@@ -182,7 +200,7 @@ impl State {
             (committer, retention(config, &snapshots, first, next))
         });
         let (mut committer, retention) = database.unzip();
-        replay(&mut applier, committer.as_mut(), divergence)?;
+        replay(&mut applier, committer.as_mut(), divergence, &config.supervision.call)?;
         let snapshot_sync = snapshot_sync(me, options.fetch_bytes_per_second, folder.is_some());
         let first_messages = first_messages(&learner, &snapshots, retention.as_ref());
         Ok(State {
@@ -194,6 +212,17 @@ impl State {
             first_messages,
         })
     }
+}
+
+fn hook_options() -> HookOptions {
+    // A deployment can replace the file later, while this process still runs the old program.
+    static PROGRAM: LazyLock<u64> = LazyLock::new(|| {
+        let file = env::current_exe().and_then(fs::metadata).ok();
+        let mut hasher = DefaultHasher::new();
+        file.map(|file| (file.len(), file.modified().ok())).hash(&mut hasher);
+        hasher.finish()
+    });
+    HookOptions { program: *PROGRAM, first_wait: FIRST_HOOK_WAIT }
 }
 
 /// The commits of a database count as snapshots, although they have no files.

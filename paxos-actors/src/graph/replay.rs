@@ -1,8 +1,9 @@
 //! Drives the [`Applier`] of a starting node through its log.
 
+use std::sync::Arc;
 use std::time::Instant;
 
-use paxos_core::{DivergenceCheck, SnapshotSchedule, Time, Value};
+use paxos_core::{Applied, DivergenceCheck, Slot, SnapshotSchedule, Time, Value};
 
 use crate::actors::state::database::commits::Committer;
 use crate::applier::host::{ApplyHost, ApplyOutput};
@@ -11,20 +12,24 @@ use crate::applier::{Applier, ApplyStep};
 use crate::config::start_error::StartError;
 use crate::database::progress::report_progress;
 use crate::log::DiskSpace;
-use crate::runtime::service::{AnyReplica, ApplyError};
+use crate::runtime::service::current_call::CurrentCall;
+use crate::runtime::service::{AnyReplica, ApplyError, SlotWatch};
 
 /// The name of the start in the log and in `RUST_LOG`.
 pub(super) const LOG_TARGET: &str = "paxos_actors::start";
 
-/// Applies slots until none is left, or one waits for a verdict or for disk space.
+/// Applies slots until none is left, or one waits: for a verdict, for disk space, or because a
+/// hook has failed in it.
 pub(super) fn replay(
     applier: &mut Applier,
     committer: Option<&mut Committer>,
     divergence: &mut DivergenceCheck,
+    call: &Arc<CurrentCall>,
 ) -> Result<(), StartError> {
     let begun = Instant::now();
     let space = committer.as_ref().map(|committer| committer.folder.space(0));
-    let mut node = StartingNode { committer, is_full: space == Some(DiskSpace::Full), divergence };
+    let mut node =
+        StartingNode { committer, is_full: space == Some(DiskSpace::Full), divergence, call };
     let mut commands = 0;
     while let ApplyStep::Completed { applied, .. } = applier.replay(&mut node)? {
         commands += applied.outcomes.len();
@@ -48,6 +53,7 @@ struct StartingNode<'a> {
     /// Whether the disk has no room for a commit.
     is_full: bool,
     divergence: &'a mut DivergenceCheck,
+    call: &'a Arc<CurrentCall>,
 }
 
 impl ApplyHost for StartingNode<'_> {
@@ -79,6 +85,16 @@ impl ApplyHost for StartingNode<'_> {
 
     fn on_restored(&mut self, _: &dyn AnyReplica) {
         unreachable!("a node fetches no state before it runs")
+    }
+
+    fn run(
+        &mut self,
+        replica: &mut dyn AnyReplica,
+        slot: Slot,
+        value: &Value,
+        watch: Option<SlotWatch<'_>>,
+    ) -> Result<Applied, ApplyError> {
+        self.call.in_slot(slot, || replica.apply(slot, value, watch))
     }
 }
 

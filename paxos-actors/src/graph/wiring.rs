@@ -185,6 +185,7 @@ impl Graph {
             router.clone(),
         )
         .with_heartbeat_interval(config.cluster.election.heartbeat_interval)
+        .with_known_commands(run.commands.clone())
         .with_store_rules(store_rules);
 
         // Upkeep
@@ -317,7 +318,11 @@ impl Mailboxes {
                 holds: self.log.address().recipient(),
             },
             peers: OnceLock::new(),
-            upkeep: UpkeepHandle::new(self.upkeep.address().recipient(), known.upkeep),
+            upkeep: UpkeepHandle::new(
+                self.upkeep.address().recipient(),
+                known.upkeep,
+                config.supervision.call.clone(),
+            ),
             stop: StopSignal::new(failing),
             backpressure: Backpressure::default(),
             gauges: Gauges::default(),

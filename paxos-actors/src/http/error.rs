@@ -7,6 +7,7 @@ use actix_web::http::header::RETRY_AFTER;
 use actix_web::{HttpResponse, ResponseError};
 use paxos_core::Rejection;
 use paxos_net::ClientError;
+use paxos_net::internal::is_timeout;
 use serde::Serialize;
 use thiserror::Error;
 
@@ -43,12 +44,21 @@ pub struct HttpError {
     /// See [`HttpError::denies_effect`].
     #[serde(skip)]
     denies_effect: bool,
+    /// Whether a call has waited for the cluster in vain.
+    #[serde(skip)]
+    is_timeout: bool,
 }
 
 impl HttpError {
     /// An error with this status.
     pub fn new(status: StatusCode, message: impl Into<String>) -> Self {
-        HttpError { status, message: message.into(), code: None, denies_effect: false }
+        HttpError {
+            status,
+            message: message.into(),
+            code: None,
+            denies_effect: false,
+            is_timeout: false,
+        }
     }
 
     /// The request is wrong: 400.
@@ -126,13 +136,29 @@ impl HttpError {
         self.denies_effect
     }
 
+    pub(super) fn is_timeout(&self) -> bool {
+        self.is_timeout
+    }
+
+    /// The same error with its cause. Status 429 would ask for a repeat at this node.
+    pub(super) fn caused_by(mut self, cause: &impl Display) -> Self {
+        if self.status == StatusCode::TOO_MANY_REQUESTS {
+            self.status = StatusCode::SERVICE_UNAVAILABLE;
+        }
+        HttpError { message: format!("{cause}. This request has ended with: {self}"), ..self }
+    }
+
     /// The same error for a request whose earlier attempts the node cannot look up.
     pub(super) fn with_unknown_outcome(self) -> Self {
         let message = format!(
             "{self}; an earlier attempt with this Idempotency-Key may have had an effect, so keep \
              the key for a repeat"
         );
-        HttpError { code: Some("outcome_unknown"), ..Self::new(self.status, message) }
+        HttpError {
+            code: Some("outcome_unknown"),
+            is_timeout: self.is_timeout,
+            ..Self::new(self.status, message)
+        }
     }
 
     /// The error for a request that has failed in this way after one of its commands has run.
@@ -168,45 +194,26 @@ fn shortened(message: String) -> String {
 
 impl From<ClientError> for HttpError {
     fn from(error: ClientError) -> Self {
-        let status = match &error {
+        let status = StatusCode::from_u16(error.http_status()).expect("each status is valid");
+        let message = match &error {
             // The caller cannot repeat the command in the session, which belongs to the node.
-            ClientError::Unknown { why, .. } => {
-                let message = format!(
-                    "outcome unknown ({why}): the command may have run or may yet run; with an \
-                     Idempotency-Key header, you could repeat it safely"
-                );
-                return Self::new(StatusCode::GATEWAY_TIMEOUT, message);
-            }
-            ClientError::Dropped => {
-                let code = Some("dropped");
-                return HttpError { code, denies_effect: true, ..Self::rejected(&error) };
-            }
-            // After status 503, callers and proxies would try the next node.
-            ClientError::Suspected { .. } => {
-                let error = Self::new(StatusCode::INTERNAL_SERVER_ERROR, error.to_string());
-                return HttpError { code: Some("suspected"), ..error };
-            }
-            // Status 409 would promise that the request had no effect.
-            ClientError::Rejected(Rejection::RepeatDiffers) => {
-                let error = Self::new(StatusCode::UNPROCESSABLE_ENTITY, error.to_string());
-                return HttpError { code: Some("repeat_differs"), ..error };
-            }
-            ClientError::KeyedOutcomeUnknown(_) => StatusCode::GATEWAY_TIMEOUT,
-            ClientError::TooLarge { .. } => StatusCode::PAYLOAD_TOO_LARGE,
-            error => match error.exit_code() {
-                1 => StatusCode::CONFLICT,
-                64 => StatusCode::BAD_REQUEST,
-                69 => StatusCode::SERVICE_UNAVAILABLE,
-                74 => StatusCode::INSUFFICIENT_STORAGE,
-                75 => StatusCode::TOO_MANY_REQUESTS,
-                77 => StatusCode::FORBIDDEN,
-                _ => StatusCode::INTERNAL_SERVER_ERROR,
-            },
+            ClientError::Unknown { why, .. } => format!(
+                "outcome unknown ({why}): the command may have run or may yet run; with an \
+                 Idempotency-Key header, you could repeat it safely"
+            ),
+            error => error.to_string(),
+        };
+        let code = match error {
+            ClientError::Dropped => Some("dropped"),
+            ClientError::Suspected { .. } => Some("suspected"),
+            ClientError::Rejected(Rejection::RepeatDiffers) => Some("repeat_differs"),
+            _ => None,
         };
         // A fault of the node makes no promise, and must stay visible as one.
-        let denies_effect =
-            error.certainly_not_applied() && status != StatusCode::INTERNAL_SERVER_ERROR;
-        HttpError { denies_effect, ..Self::new(status, error.to_string()) }
+        let makes_promise =
+            !matches!(status, StatusCode::INTERNAL_SERVER_ERROR | StatusCode::UNPROCESSABLE_ENTITY);
+        let denies_effect = makes_promise && error.certainly_not_applied();
+        HttpError { status, message, code, denies_effect, is_timeout: is_timeout(&error) }
     }
 }
 

@@ -75,8 +75,8 @@ where
         let stopping = stopping.clone();
         async move { stopping.notified().await }
     };
-    // Routes of a service get their scheme from this. actix-web has no other constructor.
-    let config = move |()| AppConfig::__priv_test_new(is_secure, address.to_string(), address);
+    // Routes of a service get their scheme from this.
+    let config = move |()| AppConfig::new(address).with_secure(is_secure);
     let app =
         move || map_config(app().into_factory().map_err(|error| error.error_response()), config);
     // The type of the builder depends on that of the stream.

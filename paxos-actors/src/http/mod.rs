@@ -50,9 +50,6 @@ mod listener;
 mod live;
 mod login;
 mod methods;
-mod metric_help;
-mod metric_page;
-mod metrics;
 mod openapi;
 mod page;
 mod proxy;
@@ -82,7 +79,6 @@ use actix_web::http::{ConnectionType, StatusCode};
 use actix_web::middleware::{Next, from_fn};
 use actix_web::{App, HttpMessage};
 use parking_lot::Mutex;
-use paxos_net::client::LocalNode;
 use paxos_net::https::HttpsCertificate;
 use paxos_net::{Client, ClientConfig, Credentials};
 use rustix::process::{Resource, getrlimit};
@@ -108,12 +104,12 @@ pub use versioned::Versioned;
 
 use crate::config::settings::NodeSettings;
 use crate::config::start_error::StartError;
+use crate::monitor::NodeMonitor;
 use crate::runtime::router::SharedRouter;
 use access::HttpAccess;
 use attempt::AnswerCheck;
 use connections::{HttpConnection, HttpConnections};
 use methods::PathMethods;
-use metrics::Metrics;
 use openapi::Description;
 use page::PageFiles;
 use result_memory::{RESULTS_MAX, ResultMemory};
@@ -218,7 +214,7 @@ impl Server {
         config: ServerConfig<'_>,
         router: SharedRouter,
         client: &Client,
-        endpoint: LocalNode,
+        monitor: Arc<NodeMonitor>,
     ) -> Result<Self, StartError> {
         let ServerConfig { address, service, settings, .. } = config;
         let routes = config.routes.to_vec();
@@ -234,7 +230,7 @@ impl Server {
             login_client: client.with_identity(LOGIN_IDENTITY),
             named_clients: Mutex::default(),
             access,
-            metrics: Metrics::new(router.clone(), endpoint),
+            monitor,
             router,
             live_for_admins: LiveStatus::default(),
             live: LiveStatus::default(),
@@ -282,7 +278,7 @@ impl Server {
         let server = server.map_err(|error| config.failed(error))?;
         let handle = server.handle();
         actix_rt::spawn(server);
-        actix_rt::spawn(state::run_upkeep(Arc::downgrade(&shared)));
+        shared.router.spawn_task("HTTP server", state::run_upkeep(Arc::downgrade(&shared)));
         Ok(Server { address, handle, connections, shared, https })
     }
 
@@ -321,6 +317,12 @@ impl Server {
         self.shared.stopping.send_replace(true);
         self.handle.stop(true).await;
         self.shared.close_sessions().await;
+    }
+
+    /// Closes all connections at once. The sessions of their callers expire by themselves.
+    pub(crate) async fn abort(self) {
+        self.shared.stopping.send_replace(true);
+        self.handle.stop(false).await;
     }
 }
 
@@ -369,7 +371,7 @@ async fn admit(
         response = methods::without_stream(response);
     }
     caller::mark_if_replayed(&mut response);
-    server.metrics.count_response(response.status());
+    server.monitor.count_response(response.status().as_str());
     // A command that times out while it opens its session gets status 429.
     if matches!(response.status(), StatusCode::GATEWAY_TIMEOUT | StatusCode::TOO_MANY_REQUESTS) {
         server.has_timed_out.store(true, Ordering::Relaxed);
@@ -392,10 +394,23 @@ async fn call(
         Ok(response) => Ok(events::unless_denied(response).await),
         failed => failed,
     };
-    match check {
+    let answer = match check {
         Some(check) => Box::pin(check.apply(answer)).await,
         None => answer,
+    };
+    answer.map(|response| name_stuck_call(server, response))
+}
+
+/// While the service is stuck, a call only waits until its timeout. Its error would otherwise
+/// advise a repeat, or fewer requests.
+fn name_stuck_call(server: &ServerState, response: ServiceResponse) -> ServiceResponse {
+    let error = response.response().error().and_then(|error| error.as_error::<HttpError>());
+    if let Some(error) = error.filter(|error| error.is_timeout()).cloned()
+        && let Some(call) = server.router.upkeep.stuck_call()
+    {
+        return response.error_response(error.caused_by(&call));
     }
+    response
 }
 
 /// A caller without credentials gets no reason, no memory for a body, and no lasting connection.

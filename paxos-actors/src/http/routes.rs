@@ -156,9 +156,8 @@ async fn openapi(description: Data<Description>) -> Json<Data<Description>> {
 /// The figures of the node, in the text format of Prometheus.
 #[utoipa::path(get, path = "/metrics", tag = "node", responses((status = 200, body = String)))]
 async fn metrics(_: NoUser, caller: HttpCaller) -> Result<HttpResponse, HttpError> {
-    let server = caller.server();
-    let report = server.report().await?;
-    let text = server.metrics.render(&report, &server.details_for(caller.identity(), &report));
+    let text = caller.server().monitor.metrics_for(caller.identity()).await;
+    let text = text.map_err(|finding| HttpError::unavailable(finding.text))?;
     Ok(HttpResponse::Ok().content_type("text/plain; version=0.0.4").body(text))
 }
 

@@ -10,23 +10,18 @@ use futures_util::future::join_all;
 use parking_lot::Mutex;
 use paxos_core::{ClusterId, NodeId};
 use paxos_net::internal::measured_timeout;
-use paxos_net::protocol::NodeReport;
-use paxos_net::{Client, HealthFinding, NodeDetails, Severity};
+use paxos_net::{Client, Severity};
 use tokio::sync::{Semaphore, watch};
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
 use super::access::{CertifiedClient, HttpAccess};
-use super::login::{ANONYMOUS, HttpUser};
-use super::metrics::Metrics;
+use super::login::HttpUser;
 use super::result_memory::ResultMemory;
 use super::stream_quota::StreamQuota;
 use super::{HttpError, ServerEvent};
-use crate::runtime::health;
+use crate::monitor::{HEALTH_TIMEOUT, NodeMonitor};
 use crate::runtime::router::SharedRouter;
-
-/// Time limit for the answer of the node to a health check.
-const HEALTH_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The interval between two rounds of [`run_upkeep`].
 const UPKEEP_INTERVAL: Duration = Duration::from_secs(1);
@@ -52,7 +47,7 @@ pub(super) struct ServerState {
     pub(super) login_client: Client,
     pub(super) router: SharedRouter,
     pub(super) access: HttpAccess,
-    pub(super) metrics: Metrics,
+    pub(super) monitor: Arc<NodeMonitor>,
     pub(super) live: LiveStatus,
     /// The same with the names of callers.
     pub(super) live_for_admins: LiveStatus,
@@ -110,25 +105,9 @@ impl ServerState {
         join_all(clients.map(Client::close_sessions)).await;
     }
 
-    /// What this identity may know about the health of this node.
-    pub(super) fn details_for(&self, identity: &str, report: &NodeReport) -> NodeDetails {
-        let mut details = health::details(&self.router, report.service_version);
-        health::restrict_to(identity, &mut details);
-        details
-    }
-
     /// Fails if the node does not answer, or has a finding of at least this severity.
     pub(super) async fn probe(&self, severity: Severity) -> Result<(), HttpError> {
-        let report = self.report().await?;
-        let findings = HealthFinding::of_node(&report, &self.details_for(ANONYMOUS, &report));
-        let failed = findings.into_iter().find(|finding| finding.severity >= severity);
-        failed.map_or(Ok(()), |finding| Err(HttpError::unavailable(finding.text)))
-    }
-
-    /// The status of the node.
-    pub(super) async fn report(&self) -> Result<NodeReport, HttpError> {
-        let report = timeout(HEALTH_TIMEOUT, self.client.status(self.node)).await;
-        Ok(report.map_err(|_| HttpError::unavailable("the node does not answer"))??)
+        self.monitor.probe(severity).await.map_err(|finding| HttpError::unavailable(finding.text))
     }
 }
 

@@ -11,6 +11,9 @@ pub(super) const NEXT_LEDGER: &str = "drops.tmp";
 /// The beginning of the names of the reports about failed commands.
 pub(crate) const REPORT_PREFIX: &str = "failed-";
 
+/// The hook in which the last run has failed. Release 0.4.0 takes it for one of the reports.
+pub(crate) const HOOK_RECORD: &str = "failed-hook.json";
+
 /// The size of the note. It lies within one sector.
 pub(super) const NOTE_BYTES: usize = 64;
 

@@ -22,6 +22,10 @@ use super::snapshots::SNAPSHOTS;
 /// The identity file while it is written.
 const TEMPORARY: &str = "identity.tmp";
 
+/// The file with the commands of each version of the service.
+pub(super) const COMMANDS: &str = "commands";
+pub(super) const NEXT_COMMANDS: &str = "commands.tmp";
+
 /// The size of the first segment in bytes. It can be small, since the first start may switch to a
 /// segment of full size.
 const FIRST_SEGMENT: u64 = 4096;
@@ -130,9 +134,9 @@ pub fn format_for_rejoin(
 }
 
 /// Whether this name in a data directory is that of the identity, a segment, the snapshots, or a
-/// file about drops.
+/// file of the replica.
 pub(crate) fn belongs_to_log(name: &str) -> bool {
-    [IDENTITY, TEMPORARY, SNAPSHOTS].contains(&name)
+    [IDENTITY, TEMPORARY, SNAPSHOTS, COMMANDS, NEXT_COMMANDS].contains(&name)
         || segment::is_log_file(name)
         || drop_files::is_about_drops(name)
 }

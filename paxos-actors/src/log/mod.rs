@@ -24,6 +24,7 @@ pub(crate) mod evicted;
 mod frame;
 mod identity;
 pub(crate) mod inspection;
+pub(crate) mod known_commands;
 mod lock;
 mod memory;
 mod own_files;

@@ -21,6 +21,7 @@ pub struct StoredGate {
     has_note: bool,
     /// True while it has none for the changed ledger.
     is_ledger_due: bool,
+    was_closed: bool,
 }
 
 impl StoredGate {
@@ -84,12 +85,18 @@ impl StoredGate {
         let mut stored = Self::unstored(DropGate::new(options, found, ledger.unwrap_or_default()));
         stored.file = NoteFile { cache_id, has_ledger, ..stored.file };
         stored.has_note = file.is_some();
+        stored.was_closed = matches!(found, FoundNote::Closed(_));
         Ok(stored)
     }
 
     /// The gate, for calls that change nothing.
     pub fn gate(&self) -> &DropGate {
         &self.gate
+    }
+
+    /// Whether the last run has ended with a shutdown.
+    pub(crate) fn was_closed(&self) -> bool {
+        self.was_closed
     }
 
     /// Whether the disk has had no space for the changed ledger.
@@ -155,7 +162,14 @@ impl StoredGate {
     fn unstored(gate: DropGate) -> Self {
         let file =
             NoteFile { note: gate.note(), is_closed: false, cache_id: None, has_ledger: false };
-        StoredGate { gate, disk: None, file, has_note: false, is_ledger_due: false }
+        StoredGate {
+            gate,
+            disk: None,
+            file,
+            has_note: false,
+            is_ledger_due: false,
+            was_closed: false,
+        }
     }
 
     fn store_ledger(&mut self) -> Result<(), DiskError> {

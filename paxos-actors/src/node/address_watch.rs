@@ -9,6 +9,7 @@ use tracing::{info, warn};
 
 use super::address_wait::in_thread;
 use crate::config::listen_address;
+use crate::runtime::router::SharedRouter;
 
 /// The name of this module in the log and in `RUST_LOG`.
 const LOG_TARGET: &str = "paxos_actors::node";
@@ -18,9 +19,9 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Watches the address of a node until the node stops. `name` is its `host:port`, unless the
 /// operator has chosen the address to listen on.
-pub(super) fn start(socket: EndpointSocket, name: Option<String>) {
+pub(super) fn start(socket: EndpointSocket, name: Option<String>, router: &SharedRouter) {
     if socket.address().is_some_and(listen_address::can_be_lost) {
-        actix_rt::spawn(watch(socket, name));
+        router.spawn_task("check of the address", watch(socket, name));
     }
 }
 

@@ -28,6 +28,9 @@ use crate::log::{
     SnapshotError, SnapshotOptions, Staging,
 };
 
+/// The folder of the authority, beside the cluster file.
+pub const AUTHORITY_FOLDER: &str = "ca";
+
 pub use self::restore::{init_from, init_from_file, init_from_with};
 #[doc(hidden)]
 pub use crate::compat::in_bootstrap::*;
@@ -399,7 +402,7 @@ fn create(
     }
     let folder = staging.path();
     let authority = Authority::create(cluster)?;
-    authority.save(&folder.join("ca"))?;
+    authority.save(&folder.join(AUTHORITY_FOLDER))?;
     let issue = |role: IdentityRole, folder: &Path| -> Result<(), InitError> {
         Ok(authority.issue(&Identity { cluster, role })?.save(folder)?)
     };

@@ -3,11 +3,11 @@
 use std::fmt::Debug;
 use std::marker::PhantomData;
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use paxos_core::{Detector, Election, Role, StateMachine};
+use paxos_core::{Detector, Election, NodeId, Role, StateMachine};
 #[cfg(feature = "http")]
 use paxos_net::ClientOf;
 
@@ -15,9 +15,10 @@ use super::Node;
 use super::address_wait;
 use super::config::NodeConfig;
 use super::handle::NodeHandle;
+use super::launch::Launch;
 use super::node_of::NodeOf;
 use super::rejoin;
-use super::running::{Launch, RunningNode};
+use super::running::RunningNode;
 use super::supervisor;
 use crate::config::settings::NodeSettings;
 use crate::config::start_error::StartError;
@@ -38,8 +39,9 @@ pub struct NodeBuilder<S> {
 }
 
 impl<S: StateMachine> NodeBuilder<S> {
-    pub(super) fn new(config: Result<NodeConfig, StartError>) -> Self {
-        NodeBuilder { launch: config.map(Launch::of::<S>), service: PhantomData }
+    pub(super) fn of_file(cluster_file: &Path, node: NodeId) -> Self {
+        let builder = Self::new(NodeConfig::load(cluster_file, node, None));
+        builder.with(|launch| launch.cluster_file = Some(cluster_file.to_owned()))
     }
 
     /// Uses another folder with the certificate, key and data directory of the node.
@@ -65,6 +67,21 @@ impl<S: StateMachine> NodeBuilder<S> {
     /// has to repeat. The node logs each new reason anyway.
     pub fn on_rejoin_wait(self, report: impl Fn(&str) + Send + Sync + 'static) -> Self {
         self.with(|launch| launch.on_rejoin_wait = Some(Arc::new(report)))
+    }
+
+    /// After a panic of the service in a slot, or an error of its database, the node restarts in
+    /// this process instead of failing. The cluster can then drop a command at which every replica
+    /// fails. The handle, its client, its watchers and its [`lead`](NodeOf::lead) continue.
+    ///
+    /// The pause before a restart doubles from 0.1 s to 5 s, until the node has completed that
+    /// slot. A first start that fails in a slot is repeated too: drop its future to stop that. If a
+    /// hook keeps failing, the node stays before its slot, and [reports](NodeHandle::readiness) it.
+    ///
+    /// An error of the disk still ends the node. An abort, a stack overflow or a failed allocation
+    /// ends the process, so that needs a supervisor too. Only [`spawn`](Self::spawn) and
+    /// [`spawn_typed`](Self::spawn_typed) accept this option.
+    pub fn restart_after_panics(self) -> Self {
+        self.with(|launch| launch.restart_after_panics = true)
     }
 
     /// Turns on [`NodeSettings::never_drop`], and keeps the other settings.
@@ -222,7 +239,15 @@ impl<S: StateMachine> NodeBuilder<S> {
     /// # Errors
     /// See [`StartError`].
     pub async fn start(self) -> Result<Node<S>, StartError> {
-        Ok(Node::of(rejoin::start(self.launch?, RunningNode::start).await?))
+        let launch = self.launch?;
+        if launch.restarts_after_panics() {
+            return Err(StartError::CannotRestart);
+        }
+        Ok(Node::of(rejoin::start(launch, RunningNode::start).await?))
+    }
+
+    fn new(config: Result<NodeConfig, StartError>) -> Self {
+        NodeBuilder { launch: config.map(Launch::of::<S>), service: PhantomData }
     }
 
     fn with(mut self, change: impl FnOnce(&mut Launch)) -> Self {
@@ -231,6 +256,20 @@ impl<S: StateMachine> NodeBuilder<S> {
         }
         self
     }
+}
+
+/// A node whose process something restarts after a failure. It waits before a hook that keeps
+/// failing, and passes `on_wait` each reason for which its service keeps it from starting.
+pub fn in_supervised_process<S: StateMachine>(
+    node: NodeBuilder<S>,
+    cluster_file: PathBuf,
+    on_wait: impl Fn(&str) + Send + Sync + 'static,
+) -> NodeBuilder<S> {
+    node.with(|launch| {
+        launch.supervision.expects_restarts = true;
+        launch.cluster_file = Some(cluster_file);
+        launch.on_service_wait = Some(Arc::new(on_wait));
+    })
 }
 
 impl<D: DiskStateMachine> NodeBuilder<OnDisk<D>> {

@@ -24,7 +24,7 @@ const IDLE_SYNC_INTERVAL: Duration = Duration::from_secs(3);
 
 /// Watches a data directory until its node stops.
 pub(super) fn start(data: PathBuf, files: OwnFiles, router: &SharedRouter) {
-    actix_rt::spawn(watch(data, files, Arc::downgrade(router)));
+    router.spawn_task("check of the files", watch(data, files, Arc::downgrade(router)));
 }
 
 async fn watch(data: PathBuf, files: OwnFiles, router: Weak<Router>) -> Option<()> {

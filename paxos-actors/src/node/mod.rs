@@ -3,12 +3,14 @@
 
 mod address_wait;
 mod address_watch;
+pub(crate) mod admin;
 pub mod bootstrap;
-mod builder;
+pub(crate) mod builder;
 mod config;
 mod disk_watch;
 mod external_detector;
 mod handle;
+mod launch;
 pub(crate) mod legacy;
 mod lost_directory;
 mod node_of;
@@ -17,6 +19,7 @@ pub(crate) mod rejoin;
 mod renewal;
 mod replay;
 mod running;
+mod start_watch;
 mod stopped;
 mod subscriptions;
 mod supervisor;
@@ -29,7 +32,9 @@ use std::path::Path;
 
 use paxos_core::{NodeId, StateMachine};
 use paxos_net::Client;
+pub use paxos_net::{HealthFinding, Severity, Symptom};
 
+pub use self::admin::{AdminError, ClusterAdmin, MemberChange};
 pub use self::builder::NodeBuilder;
 pub use self::config::NodeConfig;
 pub use self::external_detector::{ExternalDetector, NotExternal};
@@ -46,6 +51,7 @@ use crate::runtime::environment::Environment;
 pub use crate::runtime::failure::Failure;
 use crate::runtime::service::AnyService;
 pub use crate::runtime::service::LoggedCommand;
+use crate::runtime::supervision::NodeSupervision;
 
 /// A running node of a service. It runs on the actix `System` on which it was started. Dropping it
 /// stops it at once; prefer [`Node::stop`], which transfers leadership first.
@@ -91,8 +97,12 @@ impl<S: StateMachine> Node<S> {
         config: NodeConfig,
         settings: NodeSettings,
     ) -> Result<Self, StartError> {
+        if settings.restart_after_panics {
+            return Err(StartError::CannotRestart);
+        }
         let service = AnyService::newest_of::<S>();
-        Ok(Node::of(RunningNode::start_on(service, None, environment, config, settings)?))
+        let alone = NodeSupervision::default();
+        Ok(Node::of(RunningNode::start_on(service, None, environment, config, settings, alone)?))
     }
 
     /// A readable description of the node's actors and configuration.
@@ -131,7 +141,7 @@ impl<S: StateMachine> Node<S> {
     /// # Ok(()) }
     /// ```
     pub fn builder(cluster_file: impl AsRef<Path>, node: NodeId) -> NodeBuilder<S> {
-        NodeBuilder::new(NodeConfig::load(cluster_file.as_ref(), node, None))
+        NodeBuilder::of_file(cluster_file.as_ref(), node)
     }
 
     /// Lets an external failure detector report suspicions to this node's election role.

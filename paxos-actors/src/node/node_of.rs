@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::ops::Deref;
+use std::time::Duration;
 
 use paxos_core::StateMachine;
 use paxos_net::{ClientError, ClientOf};
@@ -31,6 +32,14 @@ impl<S: StateMachine> NodeOf<S> {
     /// The client of this node: see [`Node::client`](crate::Node::client).
     pub fn client(&self) -> ClientOf<S> {
         self.client.clone()
+    }
+
+    /// See [`NodeHandle::with_timeout`]. The tasks of [`lead`](Self::lead) get that client too.
+    pub fn with_timeout(self, timeout: Duration) -> Self {
+        NodeOf {
+            handle: self.handle.with_timeout(timeout),
+            client: self.client.with_timeout(timeout),
+        }
     }
 
     /// Runs a clone of `task` each time that this node becomes the leader, and cancels it when that

@@ -14,8 +14,8 @@ use paxos_net::{Client, ClientConfig, ClientError, Credentials, Identity};
 use tokio::time::{sleep, timeout};
 
 use super::config::NodeConfig;
+use super::launch::Launch;
 use super::lost_directory::{LostDirectory, forget_request};
-use super::running::Launch;
 use crate::config::listen_address;
 use crate::config::start_error::StartError;
 use crate::log::DataIdentity;

@@ -9,6 +9,8 @@ use paxos_net::endpoint::EndpointCertificate;
 use paxos_net::https::HttpsCertificate;
 use tokio::time::{Instant, sleep};
 
+use crate::runtime::router::SharedRouter;
+
 /// The name of this module in the log and in `RUST_LOG`.
 const LOG_TARGET: &str = "paxos_actors::renewal";
 
@@ -23,8 +25,9 @@ pub fn start(
     credentials: Credentials,
     certificate: EndpointCertificate,
     https: Option<Arc<HttpsCertificate>>,
+    router: &SharedRouter,
 ) {
-    actix_rt::spawn(watch(credentials, certificate, https));
+    router.spawn_task("renewal of the certificate", watch(credentials, certificate, https));
 }
 
 async fn watch(

@@ -1,44 +1,46 @@
 //! Starts and stops a node of any service.
 
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
-#[cfg(feature = "http")]
-use std::{cell::Cell, rc::Rc};
 
 use actix_rt::System;
 use futures_util::future::LocalBoxFuture;
 use parking_lot::Mutex;
-#[cfg(feature = "http")]
 use paxos_core::internal::BLOCKED_AFTER;
-use paxos_core::{Election, ElectionPolicy, LocalMessage, Role, StateMachine};
+use paxos_core::{ElectionPolicy, LocalMessage};
 use paxos_net::https::HttpsCertificate;
 use paxos_net::internal::EndpointSocket;
 use paxos_net::{Client, Credentials};
 use tokio::task::spawn_blocking;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::config::NodeConfig;
 use super::external_detector::ExternalDetector;
+use super::launch::Launch;
+use super::start_watch::StartWatch;
 use super::thread_reserve::{HTTP_THREADS, TASK_THREADS, ThreadReserve};
 use super::{address_watch, disk_watch, renewal};
 use crate::actors::state::database::folder::DatabaseFolder;
-use crate::config::folders::DATA;
 use crate::config::settings::NodeSettings;
 use crate::config::start_error::StartError;
 use crate::database::Opener;
 use crate::graph::{Graph, GraphConfig};
 #[cfg(feature = "http")]
-use crate::http::{self, ServiceCalls};
-use crate::runtime::environment::{Environment, Observer};
+use crate::http;
+use crate::monitor::NodeMonitor;
+use crate::runtime::environment::Environment;
 use crate::runtime::failure::Failure;
 use crate::runtime::peers::Peers;
-use crate::runtime::router::SharedRouter;
+use crate::runtime::router::{Router, SharedRouter};
 use crate::runtime::service::AnyService;
-#[cfg(feature = "http")]
-use crate::{database::progress::ProgressScope, runtime::system::coarse_time};
+use crate::runtime::stuck_call::StuckCall;
+use crate::runtime::supervision::NodeSupervision;
+
+/// The name of this module in the log and in `RUST_LOG`.
+const LOG_TARGET: &str = "paxos_actors::node";
 
 /// Maximum time for the transfer of leadership when a node stops. If it fails, the other nodes
 /// elect a leader after this node has stopped. This time and [`DRAIN_TIMEOUT`] grow in a slow
@@ -52,194 +54,15 @@ const TRANSFER_RETRY: Duration = Duration::from_millis(250);
 /// of the remaining requests have to ask another node.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// A node with a database answers probes once its start has taken this long.
-#[cfg(feature = "http")]
-const LONG_START: Duration = Duration::from_secs(1);
-
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
-
-/// Everything that is needed to start a node in its folder, as often as necessary.
-#[derive(Clone)]
-pub(super) struct Launch {
-    pub(super) service: AnyService,
-    #[cfg(feature = "http")]
-    pub(super) calls: ServiceCalls,
-    #[cfg(feature = "http")]
-    pub(super) authenticate: Option<http::Authenticate>,
-    pub(super) config: NodeConfig,
-    /// Whether the node has chosen `config.bind` itself, from its address in the cluster file.
-    pub(super) has_own_bind: bool,
-    #[cfg(feature = "http")]
-    pub(super) route_closures: Vec<http::RouteClosure>,
-    /// `None`: the data directory in the folder.
-    pub(super) data: Option<PathBuf>,
-    /// `None`: the default configuration, if the service has a database.
-    pub(super) opener: Option<Opener>,
-    /// `None`: those in the folder.
-    pub(super) settings: Option<NodeSettings>,
-    pub(super) detector: Option<ElectionChange<Election>>,
-    pub(super) policy: Option<ElectionChange<Box<dyn Role>>>,
-    pub(super) observer: Option<Observer>,
-    /// Whether the node may rejoin, whatever its settings say.
-    pub(super) rejoin: bool,
-    /// Whether the node agrees to no drop, whatever its settings say.
-    pub(super) never_drop: bool,
-    pub(super) on_rejoin_wait: Option<WaitReport>,
-    /// It has the HTTP port until the node starts.
-    #[cfg(feature = "http")]
-    waiting_server: Arc<Mutex<Option<http::WaitingServer>>>,
-}
-
-type WaitReport = Arc<dyn Fn(&str) + Send + Sync>;
-type ElectionChange<R> = Arc<dyn Fn(Election) -> R + Send + Sync>;
-
-impl Launch {
-    pub(super) fn of<S: StateMachine>(config: NodeConfig) -> Self {
-        Launch {
-            service: AnyService::newest_of::<S>(),
-            #[cfg(feature = "http")]
-            calls: ServiceCalls::of::<S>(),
-            #[cfg(feature = "http")]
-            authenticate: None,
-            config,
-            has_own_bind: false,
-            #[cfg(feature = "http")]
-            route_closures: Vec::new(),
-            data: None,
-            opener: None,
-            settings: None,
-            detector: None,
-            policy: None,
-            observer: None,
-            rejoin: false,
-            never_drop: false,
-            on_rejoin_wait: None,
-            #[cfg(feature = "http")]
-            waiting_server: Arc::default(),
-        }
-    }
-
-    /// The same, with the ports that the system has chosen for a node.
-    pub(super) fn at_addresses_of(mut self, node: &RunningNode) -> Self {
-        let listener = &node.graph.listener;
-        self.start_at(listener.endpoint.local_addr().unwrap_or(listener.address));
-        self.config.http = node.http_address();
-        self
-    }
-
-    /// Fixes the address for the next start. A node that has followed its name still does so.
-    pub(super) fn start_at(&mut self, address: SocketAddr) {
-        self.has_own_bind |= self.config.bind.is_none();
-        self.config.bind = Some(address);
-    }
-
-    /// The `host:port` that the node follows to a new address; `None` if its address is fixed.
-    fn followed_name(&self) -> Option<String> {
-        let name = self.config.address().ok()?;
-        let is_fixed = self.config.bind.is_some() && !self.has_own_bind;
-        (!is_fixed && name.parse::<SocketAddr>().is_err()).then(|| name.to_owned())
-    }
-
-    pub(super) fn data_directory(&self) -> PathBuf {
-        self.data.clone().unwrap_or_else(|| self.config.folder.join(DATA))
-    }
-
-    pub(super) fn may_rejoin(&self) -> Result<bool, StartError> {
-        Ok(self.load_settings()?.rejoin || self.rejoin)
-    }
-
-    /// Passes on why the node still waits to rejoin.
-    pub(super) fn report_rejoin_wait(&self, why: &str) -> Result<(), StartError> {
-        #[cfg(feature = "http")]
-        self.serve_wait(format!("waiting to rejoin: {why}"))?;
-        if let Some(report) = &self.on_rejoin_wait {
-            report(why);
-        }
-        Ok(())
-    }
-
-    fn load_settings(&self) -> Result<NodeSettings, StartError> {
-        let mut settings =
-            self.settings.clone().map_or_else(|| NodeSettings::load(&self.config.folder), Ok)?;
-        settings.never_drop |= self.never_drop;
-        Ok(settings)
-    }
-
-    fn environment(&self) -> Result<Environment, StartError> {
-        let Launch { config, detector, policy, observer, .. } = self.clone();
-        config.address()?;
-        if detector.is_some() && config.cluster.election.policy == ElectionPolicy::External {
-            return Err(StartError::TwoDetectors);
-        }
-        let election = Box::new(move |mut election| -> Box<dyn Role> {
-            if let Some(add_detector) = detector {
-                election = add_detector(election);
-            }
-            match policy {
-                Some(policy) => policy(election),
-                None => Box::new(election),
-            }
-        });
-        let environment = Environment::of_folders(&config.folder, &self.data_directory())?;
-        Ok(Environment { network: config.network, observer, election, ..environment })
-    }
-}
-
-#[cfg(feature = "http")]
-impl Launch {
-    /// Answers HTTP requests with this reason until the node starts.
-    fn serve_wait(&self, reason: String) -> Result<(), StartError> {
-        let settings = self.load_settings()?;
-        let credentials = Credentials::load(&self.config.folder)?;
-        let Some(config) = self.server_config(&settings, &credentials) else { return Ok(()) };
-        match &mut *self.waiting_server.lock() {
-            Some(server) => server.update(&credentials, reason),
-            none => *none = Some(http::WaitingServer::start(&config, reason)?),
-        }
-        Ok(())
-    }
-
-    /// Answers probes while a database reports progress with its import or its replay.
-    fn serve_long_start(&self, settings: &NodeSettings) -> ProgressScope {
-        let launch = self.clone();
-        let blocked_after = settings.blocked_after.unwrap_or(BLOCKED_AFTER);
-        let serve_at = Cell::new(coarse_time() + LONG_START);
-        ProgressScope::enter(Rc::new(move || {
-            if coarse_time() >= serve_at.get() {
-                serve_at.set(Duration::MAX);
-                // The server of the node reports the same error later.
-                launch.serve_wait("starting: it imports its data or replays its log".into()).ok();
-            }
-            if let Some(server) = &*launch.waiting_server.lock() {
-                server.expect_progress_within(blocked_after);
-            }
-        }))
-    }
-
-    fn server_config<'a>(
-        &'a self,
-        settings: &'a NodeSettings,
-        credentials: &'a Credentials,
-    ) -> Option<http::ServerConfig<'a>> {
-        let NodeConfig { routes, folder, .. } = &self.config;
-        Some(http::ServerConfig {
-            address: self.config.http?,
-            service: self.calls,
-            routes,
-            route_closures: &self.route_closures,
-            authenticate: self.authenticate.as_ref(),
-            folder,
-            settings,
-            credentials,
-        })
-    }
-}
 
 /// The actors of a node, and its HTTP server. The futures of its methods are boxed: the body of an
 /// `async fn` is compiled again in each crate that awaits it.
 pub(super) struct RunningNode {
     pub(super) graph: Graph,
-    policy: ElectionPolicy,
+    pub(super) monitor: Arc<NodeMonitor>,
+    pub(super) service: AnyService,
+    pub(super) config: NodeConfig,
     #[cfg(feature = "http")]
     http: Option<http::Server>,
 }
@@ -259,21 +82,35 @@ impl RunningNode {
             let policy = config.cluster.election.policy;
             settings.check_detector(policy, launch.detector.is_some(), &config.folder)?;
             let http_threads = if config.http.is_some() { HTTP_THREADS } else { 0 };
-            let reserve = ThreadReserve::start(TASK_THREADS)?;
-            let mut node = {
-                #[cfg(feature = "http")]
-                let _progress = launch.serve_long_start(&settings);
-                Self::start_on(service, opener, environment, config, settings.clone())?
-            };
+            // The thread of the watch ends with the reserve, and so counts towards it.
+            let reserve = ThreadReserve::start(TASK_THREADS - 1)?;
+            let watch =
+                StartWatch::begin(&launch, settings.blocked_after.unwrap_or(BLOCKED_AFTER))?;
+            let mut supervision = launch.supervision.clone();
+            supervision.expects_restarts |= settings.restart_after_panics;
+            let mut node = Self::start_on(
+                service,
+                opener,
+                environment,
+                config,
+                settings.clone(),
+                supervision,
+            )?;
             let has_room = ThreadReserve::start(http_threads).map(drop);
+            drop(watch);
             drop(reserve);
             // This starts tokio's thread for blocking tasks, before a query can take its place.
             drop(tokio::task::spawn_blocking(|| ()));
             match has_room.and_then(|()| node.serve_http(&launch, &settings, &credentials)) {
                 Ok(https) => {
                     let endpoint = &node.graph.listener.endpoint;
-                    renewal::start(credentials, endpoint.certificate(), https);
-                    address_watch::start(EndpointSocket::of(endpoint), launch.followed_name());
+                    let router = &node.graph.actors.router;
+                    renewal::start(credentials, endpoint.certificate(), https, router);
+                    address_watch::start(
+                        EndpointSocket::of(endpoint),
+                        launch.followed_name(),
+                        router,
+                    );
                     Ok(node)
                 }
                 Err(error) => {
@@ -291,6 +128,7 @@ impl RunningNode {
         environment: Environment,
         config: NodeConfig,
         settings: NodeSettings,
+        supervision: NodeSupervision,
     ) -> Result<Self, StartError> {
         // A disk without a lock is no real directory.
         let data = match environment.lock {
@@ -301,32 +139,44 @@ impl RunningNode {
         let own = files.clone().unwrap_or_default();
         let folder =
             |opener| DatabaseFolder::new(data.clone(), config.cluster.cluster, opener, own);
-        let config = GraphConfig {
+        let for_graph = GraphConfig {
             service,
             database: opener.or_else(service.opener).map(folder),
             address: config.address()?.to_owned(),
-            cluster: config.cluster.with_default_service(service.name),
+            cluster: config.cluster.clone().with_default_service(service.name),
             settings,
             me: config.node,
-            folder: config.folder,
+            folder: config.folder.clone(),
             bind: config.bind,
+            supervision,
         };
-        let graph = Graph::start(environment, &config)?;
+        let graph = Graph::start(environment, &for_graph)?;
         if let Some(files) = files {
             disk_watch::start(data, files, &graph.actors.router);
         }
+        let client = graph.listener.client.clone();
+        let endpoint = graph.listener.endpoint.local_node("");
         Ok(RunningNode {
+            monitor: Arc::new(NodeMonitor::new(graph.actors.router.clone(), client, endpoint)),
             graph,
-            policy: config.cluster.election.policy,
+            service,
+            config,
             #[cfg(feature = "http")]
             http: None,
         })
     }
 
+    /// The next start uses the ports that the system has chosen for this run.
+    pub(super) fn pass_addresses_to(&self, launch: &mut Launch) {
+        let listener = &self.graph.listener;
+        launch.start_at(listener.endpoint.local_addr().unwrap_or(listener.address));
+        launch.config.http = self.http_address();
+    }
+
     pub(super) fn external_detector(&self) -> ExternalDetector {
         ExternalDetector {
             router: Arc::new(Mutex::new(self.graph.actors.router.clone())),
-            enabled: self.policy == ElectionPolicy::External,
+            enabled: self.config.cluster.election.policy == ElectionPolicy::External,
         }
     }
 
@@ -348,6 +198,13 @@ impl RunningNode {
         transfer_leadership(&self.graph.actors.router, &self.graph.leader).await;
     }
 
+    /// Ends a run whose service has failed, for a restart. Its HTTP requests would wait for the
+    /// next run, so they lose their connections at once.
+    pub(super) async fn release_at_once(self) {
+        self.graph.actors.router.abort_actors();
+        self.without_http().await.release(None).await;
+    }
+
     /// Closes the ports and stops the actors. `client` is closed while the node can still end its
     /// sessions.
     pub(super) async fn release(self, client: Option<&Client>) {
@@ -365,7 +222,7 @@ impl RunningNode {
             client.close().await;
         }
         listener.endpoint.close().await;
-        actors.router.stop_actors().await;
+        stop_actors(&actors.router).await;
         if let Some(thread) = actors.thread.take() {
             thread.stop();
             // Joining would block this thread, on which other nodes may run. A panic of the state
@@ -381,6 +238,13 @@ impl RunningNode {
         self.http.as_ref().map(http::Server::address)
     }
 
+    async fn without_http(mut self) -> Self {
+        if let Some(http) = self.http.take() {
+            http.abort().await;
+        }
+        self
+    }
+
     /// Returns the certificate of the server, if it uses TLS.
     fn serve_http(
         &mut self,
@@ -390,12 +254,12 @@ impl RunningNode {
     ) -> Result<Option<Arc<HttpsCertificate>>, StartError> {
         let Some(server) = launch.server_config(settings, credentials) else { return Ok(None) };
         let Graph { actors, listener, description, .. } = &mut self.graph;
-        drop(launch.waiting_server.lock().take());
+        launch.end_wait();
         let server = http::Server::start(
             server,
             actors.router.clone(),
             &listener.client,
-            listener.endpoint.local_node(""),
+            self.monitor.clone(),
         )?;
         let host = launch.config.address()?.rsplit_once(':').map_or("", |(host, _)| host);
         let url = server.url(host);
@@ -416,6 +280,10 @@ impl RunningNode {
         None
     }
 
+    async fn without_http(self) -> Self {
+        self
+    }
+
     fn serve_http(
         &mut self,
         launch: &Launch,
@@ -426,6 +294,20 @@ impl RunningNode {
                       the address from the cluster file";
         let refused = |address| StartError::Http { address, reason: reason.to_owned() };
         launch.config.http.map(refused).map_or(Ok(None), Err)
+    }
+}
+
+/// The apply actor stops only after its present call, which may never return.
+async fn stop_actors(router: &Router) {
+    let mut stopped = pin!(router.stop_actors());
+    while timeout(BLOCKED_AFTER, &mut stopped).await.is_err() {
+        if router.upkeep.step().is_some() {
+            let place = StuckCall::blocked(router.upkeep.call().place()).place();
+            tracing::warn!(
+                target: LOG_TARGET,
+                "the node cannot stop until {place} returns. Ending the process loses nothing"
+            );
+        }
     }
 }
 
@@ -446,8 +328,8 @@ async fn transfer_leadership(router: &SharedRouter, leader: &AtomicU64) {
     wait_until(DRAIN_TIMEOUT.max(4 * timeout), || router.gauges.waiting_requests() == 0).await;
 }
 
-async fn wait_until(timeout: Duration, condition: impl Fn() -> bool) {
-    let until = Instant::now() + timeout;
+async fn wait_until(limit: Duration, condition: impl Fn() -> bool) {
+    let until = Instant::now() + limit;
     while !condition() && Instant::now() < until {
         sleep(POLL_INTERVAL).await;
     }

@@ -1,17 +1,22 @@
 //! Runs a node for its [`NodeHandle`]: reports its leader and its failure, restarts it after a
-//! promotion, and stops it.
+//! promotion or a failure of its service, and stops it.
+//!
+//! A restart renews the whole node, and not only its replica. So a hold still begins only at a
+//! start, and each gate has a new incarnation, as if the process had ended.
 
-use std::sync::Arc;
+use std::fmt::Display;
 use std::thread;
 use std::time::Duration;
 
 use actix_rt::System;
 use futures_util::future::BoxFuture;
+use paxos_core::{Slot, format_duration};
 use tokio::sync::oneshot;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use super::handle::{HandleEnds, NodeHandle, Order};
-use super::running::{Launch, RunningNode};
+use super::launch::Launch;
+use super::running::RunningNode;
 use crate::config::start_error::StartError;
 use crate::runtime::failure::Failure;
 use crate::runtime::leadership::Leadership;
@@ -20,9 +25,17 @@ use crate::runtime::router::STACK_BYTES;
 /// The name of this module in the log and in `RUST_LOG`.
 const LOG_TARGET: &str = "paxos_actors::node";
 
-/// Time limit for a promoted node to stop, unless its cluster is slow. A call into the service may
-/// never return, and then only a new process helps.
+/// Time limit for a node to stop before its restart, unless its cluster is slow. A call into the
+/// service may never return, and then only a new process helps.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The pause before a restart doubles from the first to the second value, while the service fails
+/// in the same slot.
+const PAUSE_MIN: Duration = Duration::from_millis(100);
+const PAUSE_MAX: Duration = Duration::from_secs(5);
+
+/// During a pause of this length, the HTTP port answers with the reason.
+const LONG_PAUSE: Duration = Duration::from_millis(500);
 
 /// Starts a node on a new thread.
 pub(super) fn spawn(launch: Launch) -> BoxFuture<'static, Result<NodeHandle, StartError>> {
@@ -38,23 +51,26 @@ pub(super) fn spawn(launch: Launch) -> BoxFuture<'static, Result<NodeHandle, Sta
 
 /// Takes over a node on the current actix `System`.
 pub(super) fn adopt(node: RunningNode) -> NodeHandle {
-    let (handle, ends) = NodeHandle::of(&node);
-    actix_rt::spawn(Supervisor { ends, launch: None }.run(node));
+    let (handle, ends) = NodeHandle::of(&node, None);
+    actix_rt::spawn(Supervisor { ends, starter: None }.run(node));
     handle
 }
 
-fn run_thread(launch: Launch, report: oneshot::Sender<Result<NodeHandle, StartError>>) {
+fn run_thread(launch: Launch, mut report: oneshot::Sender<Result<NodeHandle, StartError>>) {
     let system = System::new();
-    match system.block_on(RunningNode::start(launch.clone())) {
-        Ok(node) => {
-            let (handle, ends) = NodeHandle::of(&node);
+    let mut starter = Starter { launch, pauses: RestartPauses::default() };
+    match system.block_on(starter.start(None, report.closed())) {
+        Ok(Some(node)) => {
+            let (handle, ends) = NodeHandle::of(&node, starter.launch.cluster_file.clone());
             // If the caller has gone, the handle is dropped, and that stops the node.
             report.send(Ok(handle)).ok();
             let _until_released = ends.failure.clone();
-            system.block_on(Supervisor { ends, launch: Some(launch) }.run(node));
+            system.block_on(Supervisor { ends, starter: Some(starter) }.run(node));
             drop(system);
         }
+        Ok(None) => {}
         Err(error) => {
+            drop(starter);
             drop(system);
             report.send(Err(error)).ok();
         }
@@ -64,91 +80,182 @@ fn run_thread(launch: Launch, report: oneshot::Sender<Result<NodeHandle, StartEr
 struct Supervisor {
     ends: HandleEnds,
     /// `None` if the node cannot restart.
-    launch: Option<Launch>,
+    starter: Option<Starter>,
+}
+
+/// Starts the runs of one node.
+struct Starter {
+    launch: Launch,
+    pauses: RestartPauses,
+}
+
+#[derive(Default)]
+struct RestartPauses {
+    /// The highest slot in which the service has failed, and the pause after its last failure.
+    last: Option<(Slot, Duration)>,
 }
 
 impl Supervisor {
-    async fn run(self, node: RunningNode) {
+    async fn run(mut self, node: RunningNode) {
         let mut order = self.ends.order.clone();
         tokio::select! {
             biased;
             Ok(_) = order.wait_for(|order| *order == Order::Abort) => {}
             () = self.supervise(node) => {}
         }
-        self.report(Failure::Stopped);
-        self.ends.client.close_now();
+        self.ends.report(Failure::Stopped);
     }
 
-    async fn supervise(&self, mut node: RunningNode) {
+    async fn supervise(&mut self, mut node: RunningNode) {
+        let ends = &self.ends;
         loop {
-            let failure = self.watch(&mut node).await;
-            self.publish(Leadership::default());
-            node = match (failure, &self.launch) {
-                (failure @ Failure::Promoted { .. }, Some(launch)) => {
-                    match self.restart(node, launch.clone(), failure).await {
+            let failure = watch(ends, &mut node).await;
+            ends.publish(Leadership::default());
+            node = match (failure, &mut self.starter) {
+                (failure, Some(starter)) if starter.restarts_after(&failure) => {
+                    match starter.restart(ends, node, failure).await {
                         Ok(node) => node,
-                        Err(failure) => return self.report(failure),
+                        Err(failure) => return ends.report(failure),
                     }
                 }
                 (failure @ (Failure::Promoted { .. } | Failure::Stopped), _) => {
                     node.transfer_leadership().await;
-                    node.release(Some(&self.ends.client)).await;
-                    return self.report(failure);
+                    node.release(Some(&ends.client)).await;
+                    return ends.report(failure);
                 }
                 (failure, _) => {
-                    self.report(failure);
-                    self.ends.client.close_now();
+                    ends.report(failure);
+                    ends.client.close_now();
                     node.graph.actors.router.abort_actors();
                     return node.release(None).await;
                 }
             };
         }
     }
+}
 
-    /// Publishes the leader until the node fails or has to stop.
-    async fn watch(&self, node: &mut RunningNode) -> Failure {
-        let router = node.graph.actors.router.clone();
-        let mut reports = router.upkeep.status.subscribe();
-        let mut order = self.ends.order.clone();
+impl Drop for Supervisor {
+    /// Also after a panic in a restart, when calls would otherwise wait for the next run.
+    fn drop(&mut self) {
+        self.ends.client.close_now();
+    }
+}
+
+impl Starter {
+    fn restarts_after(&self, failure: &Failure) -> bool {
+        failure.needs_restart() || (failure.is_of_service() && self.launch.restarts_after_panics())
+    }
+
+    /// The error is the reason for which the node stays down.
+    async fn restart(
+        &mut self,
+        ends: &HandleEnds,
+        node: RunningNode,
+        failure: Failure,
+    ) -> Result<RunningNode, Failure> {
+        node.pass_addresses_to(&mut self.launch);
+        let allowed = RELEASE_TIMEOUT.max(8 * node.graph.actors.router.slot_time());
+        let mut pause = None;
+        let released = if failure.is_of_service() {
+            ends.detach(self.reason());
+            pause = Some(self.next_pause(&failure));
+            timeout(allowed, node.release_at_once()).await
+        } else {
+            tracing::info!(target: LOG_TARGET, "restarting: {failure}");
+            node.transfer_leadership().await;
+            ends.detach("it restarts after its promotion".to_owned());
+            timeout(allowed, node.release(None)).await
+        };
+        released.map_err(|_| failure)?;
+        let started = self.start(pause, ends.stop_ordered()).await;
+        let node = started.map_err(|why| Failure::Restart(why.into()))?.ok_or(Failure::Stopped)?;
+        ends.attach(&node);
+        Ok(node)
+    }
+
+    /// Starts the node after a pause. If it may restart, it repeats that while the service fails in
+    /// a slot. Returns `None` if `stopped` completes during a pause.
+    async fn start(
+        &mut self,
+        mut pause: Option<Duration>,
+        stopped: impl Future<Output = ()>,
+    ) -> Result<Option<RunningNode>, StartError> {
+        let mut stopped = std::pin::pin!(stopped);
         loop {
-            let leadership = Leadership::of(&reports.borrow_and_update());
-            self.publish(leadership);
-            tokio::select! {
-                biased;
-                failure = node.failed() => return failure,
-                // The channel closes when the last handle is dropped.
-                _ = order.wait_for(|order| *order != Order::Run) => return Failure::Stopped,
-                _ = reports.changed() => {}
+            if let Some(pause) = pause {
+                if pause >= LONG_PAUSE {
+                    // The start reports the same error.
+                    self.launch.serve_wait(self.reason()).ok();
+                }
+                tokio::select! {
+                    biased;
+                    () = &mut stopped => return Ok(None),
+                    () = sleep(pause) => {}
+                }
+            }
+            match RunningNode::start(self.launch.clone()).await {
+                Err(error) if error.is_failure_in_slot() && self.launch.restarts_after_panics() => {
+                    pause = Some(self.next_pause(&error));
+                }
+                started => return started.map(Some),
             }
         }
     }
 
-    async fn restart(
-        &self,
-        node: RunningNode,
-        launch: Launch,
-        promoted: Failure,
-    ) -> Result<RunningNode, Failure> {
-        tracing::info!(target: LOG_TARGET, "restarting: {promoted}");
-        node.transfer_leadership().await;
-        self.ends.client.detach();
-        let launch = launch.at_addresses_of(&node);
-        let allowed = RELEASE_TIMEOUT.max(8 * node.graph.actors.router.slot_time());
-        timeout(allowed, node.release(None)).await.map_err(|_| promoted)?;
-        let node = RunningNode::start(launch).await.map_err(|why| Failure::Restart(why.into()))?;
-        self.ends.graph.set_if(node.graph.description.clone(), |_| true);
-        self.ends.client.attach(&node.graph.listener.endpoint);
-        *self.ends.detector.router.lock() = node.graph.actors.router.clone();
-        Ok(node)
+    /// Logs a failure of the service, and returns the pause before the next start.
+    fn next_pause(&mut self, failure: &dyn Display) -> Duration {
+        let pause = self.pauses.after_failure_in(self.launch.supervision.call.last_slot());
+        tracing::error!(target: LOG_TARGET, "restarting in {}: {failure}", format_duration(pause));
+        self.launch.report_service_wait(&self.reason());
+        pause
     }
 
-    fn publish(&self, leadership: Leadership) {
-        self.ends.leadership.set_if(leadership, |present| *present != leadership);
+    /// For callers who may not read the message of the failure, which can quote the state.
+    fn reason(&self) -> String {
+        let Slot(slot) = self.launch.supervision.call.last_slot();
+        format!(
+            "it restarts, because its service has failed in or after slot {slot}: if this lasts, \
+             read its log, and correct the service"
+        )
     }
+}
 
-    /// Only the first reason counts.
-    fn report(&self, failure: Failure) {
-        self.publish(Leadership::default());
-        self.ends.failure.set_if(Some(Arc::new(failure)), Option::is_none);
+impl RestartPauses {
+    /// A failure in a higher slot shows that the earlier ones have completed.
+    fn after_failure_in(&mut self, slot: Slot) -> Duration {
+        let (_, pause) = *self.last.insert(match self.last {
+            Some((highest, pause)) if slot <= highest => (highest, PAUSE_MAX.min(2 * pause)),
+            _ => (slot, PAUSE_MIN),
+        });
+        pause
+    }
+}
+
+/// Publishes the leader until the node fails or has to stop.
+async fn watch(ends: &HandleEnds, node: &mut RunningNode) -> Failure {
+    let router = node.graph.actors.router.clone();
+    let mut reports = router.upkeep.status.subscribe();
+    loop {
+        let leadership = Leadership::of(&reports.borrow_and_update());
+        ends.publish(leadership);
+        tokio::select! {
+            biased;
+            failure = node.failed() => return failure,
+            () = ends.stop_ordered() => return Failure::Stopped,
+            _ = reports.changed() => {}
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_pause_doubles_within_a_slot_and_begins_anew_in_a_later_one() {
+        let mut pauses = RestartPauses::default();
+        let slots = [7, 7, 7, 5, 7, 7, 7, 7, 8, 8];
+        let millis = slots.map(|slot| pauses.after_failure_in(Slot(slot)).as_millis());
+        assert_eq!(millis, [100, 200, 400, 800, 1600, 3200, 5000, 5000, 100, 200]);
     }
 }

@@ -84,8 +84,8 @@ pub enum Failure {
     /// The service has panicked. The text names the slot, the client and the command.
     #[error("{0}")]
     Panicked(String),
-    /// The node had to restart after a promotion, and could not.
-    #[error("the node was promoted, and cannot start again: {0}")]
+    /// The node had to restart after a promotion or a failure of its service, and could not.
+    #[error("the node had to restart, and cannot start again: {0}")]
     Restart(#[source] Box<StartError>),
     /// The application has stopped the node.
     #[error("the node was stopped")]
@@ -133,6 +133,15 @@ impl Failure {
             Failure::Actor(_) | Failure::Panicked(_) => 70,
             Failure::Restart(error) => error.exit_code(),
             Failure::Stopped => 0,
+        }
+    }
+
+    /// Whether the service has failed, and neither the disk nor the framework.
+    pub(crate) fn is_of_service(&self) -> bool {
+        match self {
+            Failure::Panicked(_) => true,
+            Failure::Database(error) => error.is_of_service(),
+            _ => false,
         }
     }
 

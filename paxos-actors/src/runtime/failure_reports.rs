@@ -7,7 +7,7 @@ use paxos_core::Slot;
 use paxos_core::internal::CommandPlace;
 use paxos_net::FailedCommand;
 
-use crate::log::drop_files::REPORT_PREFIX;
+use crate::log::drop_files::{HOOK_RECORD, REPORT_PREFIX};
 use crate::log::{Disk, replace_file};
 use crate::runtime::service::LoggedCommand;
 
@@ -58,7 +58,8 @@ fn write(disk: &mut dyn Disk, report: &FailedCommand) -> io::Result<()> {
     replace_file(disk, &temporary, &name, &serde_json::to_vec(report)?)
         .map_err(io::Error::other)?;
     let names = disk.list().map_err(io::Error::other)?;
-    for old in names.iter().rev().filter(|name| name.starts_with(REPORT_PREFIX)).skip(REPORTS_MAX) {
+    let is_report = |name: &&String| name.starts_with(REPORT_PREFIX) && *name != HOOK_RECORD;
+    for old in names.iter().rev().filter(is_report).skip(REPORTS_MAX) {
         disk.remove(old).map_err(io::Error::other)?;
     }
     Ok(())

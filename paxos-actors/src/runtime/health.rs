@@ -10,6 +10,7 @@ use paxos_net::{HealthFinding, NodeDetails, Symptom, Versions, is_admin};
 use crate::log::DiskSpace;
 use crate::runtime::lag::Lag;
 use crate::runtime::router::Router;
+use crate::runtime::stuck_call::SERVICE_REASON;
 
 /// A disk has stalled if one operation takes this long.
 const STALLED_AFTER: Duration = Duration::from_secs(2);
@@ -25,9 +26,6 @@ const SYNC_HUNG_AFTER: Duration = Duration::from_secs(30);
 
 /// A call that still advances is reported after this time.
 const LONG_CALL_AFTER: Duration = Duration::from_secs(2);
-
-/// In an alarm or a finding, this precedes an error of the service, which can quote its state.
-pub(crate) const SERVICE_REASON: &str = ". The reason: ";
 
 /// The details with the fields that [`HealthFinding::of_node`] reads.
 pub(crate) fn details(router: &Router, service_version: u32) -> NodeDetails {
@@ -58,8 +56,10 @@ pub(crate) fn details(router: &Router, service_version: u32) -> NodeDetails {
     match &drops.wait {
         // The wait is the cause of any lag.
         Some(wait) => details.findings.push(finding((Symptom::AwaitsVerdict, describe_wait(wait)))),
+        None if drops.failed_hook.is_some() => {}
         None => details.findings.extend(lag(router)),
     }
+    details.findings.extend(router.upkeep.stuck_call().map(|call| call.finding(router.me)));
     details.findings.extend(router.snapshots.finding().map(finding));
     details.findings.extend(router.gauges.hook_findings());
     details

@@ -21,6 +21,8 @@ pub(crate) mod rejoins;
 pub(crate) mod router;
 pub(crate) mod service;
 pub(crate) mod snapshot_status;
+pub(crate) mod stuck_call;
+pub(crate) mod supervision;
 pub(crate) mod system;
 pub(crate) mod throughput;
 pub(crate) mod upkeep;

@@ -9,6 +9,7 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use actix::Recipient;
+use futures_util::FutureExt;
 use paxos_core::upkeep::UpkeepInput;
 use paxos_core::{
     Configurations, Envelope, ExtendedInput, LearnerMessage, LocalMessage, Membership,
@@ -365,6 +366,19 @@ impl Router {
                 router.fail(Failure::Actor(part));
             }
         })
+    }
+
+    /// Starts a task of this node on the present thread. If it panics, the node fails; `part` names
+    /// it in the error.
+    pub(crate) fn spawn_task(self: &Arc<Self>, part: &'static str, task: impl Future + 'static) {
+        let router = Arc::downgrade(self);
+        actix_rt::spawn(async move {
+            if AssertUnwindSafe(task).catch_unwind().await.is_err()
+                && let Some(router) = router.upgrade()
+            {
+                router.fail(Failure::Actor(part));
+            }
+        });
     }
 
     /// Reports that the node cannot continue.

@@ -11,6 +11,9 @@ use paxos_core::upkeep::{Paths, UpkeepInput, UpkeepStatus};
 use paxos_core::{ExtendedInput, FrameworkVersion, LinkMeasurement, NodeId, Time};
 use tokio::sync::watch;
 
+use crate::runtime::service::current_call::CurrentCall;
+use crate::runtime::stuck_call::StuckCall;
+
 /// To the upkeep actor.
 #[derive(Message)]
 #[rtype(result = "()")]
@@ -52,17 +55,23 @@ pub(crate) struct UpkeepHandle {
     steps: AtomicU64,
     /// When the present call has first reported progress; 0 if it has not.
     advancing_since: AtomicU64,
+    call: Arc<CurrentCall>,
     /// When the replica has last waited for a verdict in this run.
     held_at: Mutex<Option<Time>>,
 }
 
 impl UpkeepHandle {
-    pub(crate) fn new(mailbox: Recipient<ForUpkeep>, status: UpkeepStatus) -> Self {
+    pub(crate) fn new(
+        mailbox: Recipient<ForUpkeep>,
+        status: UpkeepStatus,
+        call: Arc<CurrentCall>,
+    ) -> Self {
         UpkeepHandle {
             mailbox,
             status: watch::Sender::new(status),
             steps: AtomicU64::new(0),
             advancing_since: AtomicU64::new(0),
+            call,
             held_at: Mutex::default(),
         }
     }
@@ -97,6 +106,20 @@ impl UpkeepHandle {
     pub(crate) fn is_replica_stuck(&self) -> bool {
         let status = self.status();
         status.is_blocked || drop_status(&status).awaits_slot()
+    }
+
+    /// The call that does not return, or the hook that keeps failing.
+    pub(crate) fn stuck_call(&self) -> Option<StuckCall> {
+        let status = self.status();
+        if status.is_blocked {
+            return Some(StuckCall::blocked(self.call.place()));
+        }
+        drop_status(&status).failed_hook.as_ref().map(StuckCall::of_hook)
+    }
+
+    /// The slot and the call that the apply actor is in.
+    pub(crate) fn call(&self) -> &Arc<CurrentCall> {
+        &self.call
     }
 
     /// The link with the longest timeout.

@@ -103,7 +103,7 @@ fn run(
     let mut learner =
         Learner::recover(NODE, LearnerOptions::default(), replica.restored(), &recovered);
     let options = GateOptions::new(NODE, log.incarnation());
-    let gate = OpenedGate::open(machine.disk.for_replica(), options).unwrap();
+    let gate = OpenedGate::open(machine.disk.for_replica(), options, None).unwrap();
     let schedule = SnapshotSchedule::new(u64::MAX, 0);
     let events = EventBufferOptions::default();
     let mut applier = Applier::new(Box::new(replica), gate, schedule, events, &log).unwrap();

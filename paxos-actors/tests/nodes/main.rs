@@ -7,11 +7,13 @@ mod database;
 mod election_policy;
 mod external_detector;
 mod handle;
+mod handle_operations;
 mod http;
 mod own_service;
 mod slow;
 #[path = "../../../paxos-core/tests/support/sum.rs"]
 mod sum;
+mod supervision;
 mod support;
 mod typed;
 mod versions;

@@ -31,6 +31,10 @@ struct Arguments {
     #[arg(long, conflicts_with = "service")]
     failing_commands: bool,
 
+    /// Let programs also fail in hooks, before which replicas wait for a corrected program
+    #[arg(long, requires = "failing_commands")]
+    failing_hooks: bool,
+
     /// Keep almost no votes and values in memory, so that nodes read them from their logs
     #[arg(long)]
     eviction: bool,
@@ -56,8 +60,15 @@ enum Kind {
 }
 
 fn main() -> ExitCode {
-    let Arguments { seeds, service, mixed_frameworks, rejoins, failing_commands, eviction } =
-        Arguments::parse();
+    let Arguments {
+        seeds,
+        service,
+        mixed_frameworks,
+        rejoins,
+        failing_commands,
+        failing_hooks,
+        eviction,
+    } = Arguments::parse();
     let kind = if mixed_frameworks {
         Kind::MixedFrameworks
     } else if rejoins {
@@ -65,7 +76,7 @@ fn main() -> ExitCode {
     } else {
         service
     };
-    let runs = Simulations::new(kind, failing_commands, eviction);
+    let runs = Simulations::new(kind, failing_commands, failing_hooks, eviction);
     match seeds.seed {
         Some(seed) => run_one(seed, &runs),
         None => run_range(&runs, seeds),
@@ -76,12 +87,18 @@ fn main() -> ExitCode {
 struct Simulations {
     kind: Kind,
     has_failing_commands: bool,
+    has_failing_hooks: bool,
     has_eviction: bool,
     arguments: Vec<&'static str>,
 }
 
 impl Simulations {
-    fn new(kind: Kind, has_failing_commands: bool, has_eviction: bool) -> Self {
+    fn new(
+        kind: Kind,
+        has_failing_commands: bool,
+        has_failing_hooks: bool,
+        has_eviction: bool,
+    ) -> Self {
         let mut arguments = match kind {
             Kind::Sum => vec![],
             Kind::Counter => vec!["--service", "counter"],
@@ -93,10 +110,13 @@ impl Simulations {
         if has_failing_commands {
             arguments.push("--failing-commands");
         }
+        if has_failing_hooks {
+            arguments.push("--failing-hooks");
+        }
         if has_eviction {
             arguments.push("--eviction");
         }
-        Simulations { kind, has_failing_commands, has_eviction, arguments }
+        Simulations { kind, has_failing_commands, has_failing_hooks, has_eviction, arguments }
     }
 
     fn change(&self, plan: Plan) -> Plan {
@@ -108,7 +128,9 @@ impl Simulations {
             Kind::MixedFrameworks => plan.with_mixed_frameworks(),
             Kind::Rejoins => plan.with_rejoins(),
         };
-        let plan = if self.has_failing_commands {
+        let plan = if self.has_failing_hooks {
+            plan.with_failing_hooks().with_adaptation().with_retained_log()
+        } else if self.has_failing_commands {
             plan.with_failing_commands().with_adaptation().with_retained_log()
         } else {
             plan.with_adaptation().with_retained_log().with_late_faults()
@@ -280,12 +302,14 @@ fn describe_drops(counts: DropCounts) -> String {
         runs_with_witnesses,
         pages_from_disk,
         passed_states,
+        hook_waits,
     } = counts;
     format!(
         "{failures} failures in commands, {late_failures} of them in completed slots, {drops} \
          drops, {retries} retries, {seals} seals, {corrections} corrected programs, \
          {runs_with_witnesses} runs with witnesses and a drop, {pages_from_disk} pages of waiting \
-         values from disk, {passed_states} restores behind the learner; "
+         values from disk, {passed_states} restores behind the learner, {hook_waits} waits before \
+         a hook that has failed again; "
     )
 }
 

@@ -6,10 +6,10 @@
 //! the program is a corrected one.
 
 use std::hint::black_box;
-use std::{env, io, process};
+use std::{env, io, process, thread};
 
 /// Fails as the name of this counter asks, if `FAILS` allows it. `abort`, `overflow` and
-/// `allocation` abort the process.
+/// `allocation` abort the process, and `hang` never returns.
 ///
 /// # Errors
 /// For `database`. The caller makes it an error of its database.
@@ -27,6 +27,9 @@ pub fn fail_at(counter: &str) -> io::Result<()> {
         "abort" => process::abort(),
         "overflow" => recurse(),
         "allocation" => drop(black_box(Vec::<u8>::with_capacity(usize::MAX / 4))),
+        "hang" => loop {
+            thread::park();
+        },
         "database" => return Err(io::Error::other(format!("a planted error at {counter}"))),
         _ => {}
     }

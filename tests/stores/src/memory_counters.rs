@@ -4,12 +4,15 @@ use std::collections::BTreeMap;
 
 use counter::machine::PAGE_MAX;
 use counter::{Answer, Command, CounterError, Counters, Query};
-use paxos_actors::{Context, StateMachine};
+use paxos_actors::{Context, StateMachine, Time};
 use serde::{Deserialize, Serialize};
 
 use crate::ballast::ballast_of;
 use crate::failures::fail_at;
 use crate::ready_counters::changed;
+
+/// A timer deletes this counter at once, and then fails as the counter `abort-timer` does.
+const TIMER: &str = "timer";
 
 /// Counters in memory. They have the encoding of [`Counters`], so `counter` reads their backups.
 #[derive(Default, Serialize, Deserialize)]
@@ -36,6 +39,15 @@ impl StateMachine for MemoryCounters {
         context.publish(&name, &value);
         fail_at(&name).expect("this state has no database that could fail");
         Ok(value)
+    }
+
+    fn next_deadline(&self) -> Option<Time> {
+        self.values.contains_key(TIMER).then_some(Time(0))
+    }
+
+    fn on_timer(&mut self, _: &mut Context<'_>) {
+        self.values.remove(TIMER);
+        fail_at("abort-timer").expect("this state has no database that could fail");
     }
 
     fn query(&self, query: Query) -> Answer {

@@ -59,6 +59,7 @@ mod services;
 mod shells;
 mod slow_disks;
 mod snapshots;
+mod stuck_services;
 mod threads;
 mod torture;
 mod unread_output;

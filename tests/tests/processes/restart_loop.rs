@@ -1,4 +1,4 @@
-//! Runs the loop with which the manual restarts an embedded node.
+//! A program of release 0.4.0 restarts its embedded node itself, so it needs each failure.
 
 use std::error::Error;
 use std::path::Path;
@@ -51,15 +51,8 @@ impl StateMachine for EvenSum {
     fn query(&self, (): ()) {}
 }
 
-fn loop_in(text: &str) -> &str {
-    text.split_once("async fn keep_running").unwrap().1.split_once("\n}\n").unwrap().0
-}
-
 #[tokio::test]
-async fn the_loop_of_the_manual_restarts_embedded_nodes_until_they_drop_a_command() {
-    let page = include_str!("../../../docs/build/embedding.md");
-    assert_eq!(loop_in(page), loop_in(include_str!("restart_loop.rs")));
-
+async fn a_loop_of_the_program_restarts_embedded_nodes_until_they_drop_a_command() {
     let home = tempfile::tempdir().unwrap();
     let options = InitOptions::new(home.path(), free_addresses(3).unwrap());
     paxos_actors::init::<EvenSum>(&options).unwrap();

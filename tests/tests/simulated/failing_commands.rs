@@ -37,6 +37,13 @@ fn clusters_with_mixed_releases_drop_commands_after_their_switch() {
 }
 
 #[test]
+fn replicas_wait_before_failing_hooks_between_drops() {
+    run_until(Plan::with_failing_hooks, |Counts { drops, .. }| {
+        drops.drops >= 5 && drops.hook_waits >= 5
+    });
+}
+
+#[test]
 fn nodes_rejoin_between_drops() {
     let rejoins = |plan: Plan| plan.with_rejoins().with_failing_commands();
     run_until(rejoins, |counts| counts.drops.drops >= 5 && counts.rejoins >= 3);

@@ -38,7 +38,7 @@ fn the_variables_are_those_of_the_apps() {
 
 #[test]
 fn the_metrics_are_those_of_a_node() {
-    let metrics = literals("paxos-actors/src/http", "paxos_");
+    let metrics = literals("paxos-actors/src/monitor", "paxos_");
     assert_eq!(documented("docs/reference/health.md", "metric"), metrics);
 }
 

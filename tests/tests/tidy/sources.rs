@@ -122,7 +122,7 @@ fn code_that_runs_in_virtual_time_depends_on_no_real_clock_or_randomness() {
         "node/disk_watch.rs",
         "node/renewal.rs",
         "http/access.rs",
-        "http/metrics.rs",
+        "monitor/metrics.rs",
         "transport/https.rs",
         // Durations for lines of the log and for messages of the test kit.
         "graph/recovery.rs",

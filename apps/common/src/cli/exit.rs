@@ -5,6 +5,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use paxos_actors::ClusterFileError;
+use paxos_actors::node::AdminError;
 use paxos_actors::{Failure, InitError, StartError};
 use paxos_core::membership::MembershipError;
 use paxos_net::certs::CertsError;
@@ -111,6 +112,20 @@ impl Fault {
     }
 }
 
+impl From<AdminError> for Fault {
+    fn from(error: AdminError) -> Self {
+        Fault::new(Exit::of_code(error.exit_code()), error.to_string())
+    }
+}
+
+/// Unwraps the error of a call, which programs look for with `downcast_ref`.
+pub(crate) fn of_call(error: anyhow::Error) -> anyhow::Error {
+    match error.downcast_ref() {
+        Some(AdminError::Call(cause)) if error.chain().count() == 1 => cause.clone().into(),
+        _ => error,
+    }
+}
+
 fn exit_of_cause(cause: &(dyn std::error::Error + 'static)) -> Option<Exit> {
     if let Some(fault) = cause.downcast_ref::<Fault>() {
         return Some(fault.exit);
@@ -121,6 +136,7 @@ fn exit_of_cause(cause: &(dyn std::error::Error + 'static)) -> Option<Exit> {
     let code = cause.downcast_ref().map(ClientError::exit_code);
     let code = code.or_else(|| cause.downcast_ref().map(WatchError::exit_code));
     let code = code.or_else(|| cause.downcast_ref().map(StartError::exit_code));
+    let code = code.or_else(|| cause.downcast_ref().map(AdminError::exit_code));
     let code = code.or_else(|| cause.downcast_ref().map(InitError::exit_code));
     let code =
         code.or_else(|| cause.downcast_ref().map(|failure: &Arc<Failure>| failure.exit_code()));

@@ -19,7 +19,8 @@ use paxos_net::protocol::Refused;
 use serde::Serialize;
 
 use crate::cli::app::block_on;
-use crate::cli::exit::{Exit, Fault};
+use crate::cli::exit::{Exit, Fault, of_call};
+use crate::cli::outage::with_stuck_service;
 use crate::cli::output::Output;
 
 #[doc(hidden)]
@@ -274,7 +275,15 @@ impl Common {
     ) -> anyhow::Result<T> {
         let config = self.checked_config()?;
         let command = async |client: &Client| {
-            command(&client.clone().with_adaptive_timeout(self.timeout_round_trips())).await
+            let client = client.clone().with_adaptive_timeout(self.timeout_round_trips());
+            let error = match command(&client).await {
+                Err(error) => of_call(error),
+                done => return done,
+            };
+            Err(match error.downcast_ref::<ClientError>().cloned() {
+                Some(cause) => with_stuck_service(&client, cause, |_| error).await,
+                None => error,
+            })
         };
         with_client(config, command).map_err(|error| self.with_advice(error))
     }

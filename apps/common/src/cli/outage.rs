@@ -1,15 +1,20 @@
-//! Tells the user of a watcher that the cluster does not answer. A watcher itself only waits.
+//! Tells a user that the cluster does not answer, and why. A watcher itself only waits, and the
+//! error of a call does not know the cause.
 
 use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
-use paxos_net::Client;
-use tokio::time::sleep;
+use paxos_net::internal::is_timeout;
+use paxos_net::{Client, ClientError};
+use tokio::time::{sleep, timeout};
 
 use crate::cli::output::Output;
 
 /// The pause between two checks. Each one takes a round trip to a quorum.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
+
+/// After a timeout, the nodes have this long to name its cause, besides their round trips.
+const DIAGNOSIS_TIME: Duration = Duration::from_millis(500);
 
 /// Runs `work`, and writes one message when an outage begins and one when it ends.
 pub async fn with_outage_reports<T>(
@@ -20,6 +25,27 @@ pub async fn with_outage_reports<T>(
     tokio::select! {
         done = work => done,
         never = report(client, output) => match never {},
+    }
+}
+
+/// Adds the finding of a stuck service to the error of a call, if that is a timeout. `describe`
+/// converts the error. [`Common::with_client`](crate::options::Common::with_client) does this too.
+pub async fn with_stuck_service(
+    client: &Client,
+    error: ClientError,
+    describe: impl FnOnce(ClientError) -> anyhow::Error,
+) -> anyhow::Error {
+    let may_be_stuck = is_timeout(&error);
+    let error = describe(error);
+    if !may_be_stuck {
+        return error;
+    }
+    let asking = client.clone().with_timeout(DIAGNOSIS_TIME + 4 * client.round_trip());
+    let answers = timeout(2 * asking.timeout(), asking.details()).await.unwrap_or_default();
+    let mut findings = answers.into_values().flatten().flat_map(|details| details.findings);
+    match findings.find(|finding| finding.is_stuck_service()) {
+        Some(finding) => error.context(format!("{finding}. This call has ended with")),
+        None => error,
     }
 }
 

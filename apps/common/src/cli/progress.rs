@@ -7,6 +7,7 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use bytesize::ByteSize;
+use paxos_actors::internal::CopyListener;
 
 use crate::cli::output::Output;
 
@@ -48,6 +49,17 @@ impl Drop for Progress {
             drop(running);
             thread.join().ok();
         }
+    }
+}
+
+impl CopyListener for Output {
+    fn message(&self, text: &str) {
+        Output::message(self, text);
+    }
+
+    fn begin_step(&self, step: String, total: Option<u64>) -> Box<dyn Fn(usize) + Send> {
+        let progress = Progress::start(self, step, total);
+        Box::new(move |bytes| progress.add(bytes))
     }
 }
 

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use clap::{Args, Subcommand, ValueEnum};
+use paxos_actors::internal::AUTHORITY_FOLDER;
 use paxos_actors::{ClusterFile, node_folder};
 use paxos_core::NodeId;
 use paxos_net::authority::LEAF_LIFE;
@@ -22,9 +23,6 @@ use crate::cli::options::{ClusterOption, Common};
 use crate::cli::output::Output;
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
-
-/// The folder of the certificate authority, beside the cluster file.
-const AUTHORITY_FOLDER: &str = "ca";
 
 const SHOW_EXAMPLES: &str = "\
 Examples:
@@ -342,10 +340,7 @@ impl Validity {
 /// # Errors
 /// If the folder `ca/` is missing or invalid.
 pub fn load_authority(beside: &Path) -> Result<Authority, Fault> {
-    Authority::load(&beside.join(AUTHORITY_FOLDER)).map_err(|error| {
-        let text = "only the folder ca/ beside the cluster file can issue certificates";
-        Fault::new(Exit::Configuration, format!("{text}: {error}"))
-    })
+    Ok(paxos_actors::internal::load_authority(beside)?)
 }
 
 /// The folder of the cluster file.

@@ -8,6 +8,7 @@ use std::time::Duration;
 use clap::Args;
 use clap::builder::BoolishValueParser;
 use paxos_actors::http::Routes;
+use paxos_actors::internal::in_supervised_process;
 use paxos_actors::{NodeBuilder, NodeHandle, StartError};
 use paxos_core::StateMachine;
 use sd_notify::NotifyState;
@@ -58,6 +59,10 @@ pub struct ServeCommand {
     #[arg(long, value_parser = BoolishValueParser::new(), env = "PAXOS_NEVER_DROP")]
     never_drop: bool,
 
+    /// After a panic of the service or an error of its database, restart the node in this process
+    #[arg(long, value_parser = BoolishValueParser::new(), env = "PAXOS_RESTART_AFTER_PANICS")]
+    restart_after_panics: bool,
+
     /// Stop when stdin is closed, so that the node stops if its parent process dies.
     #[arg(long, hide = true)]
     until_stdin_closes: bool,
@@ -100,6 +105,7 @@ impl ServeCommand {
         let started = runtime.block_on(async {
             let node = self.node.with_data_dir(setup.node(config));
             let node = if self.never_drop { node.never_drop() } else { node };
+            let node = if self.restart_after_panics { node.restart_after_panics() } else { node };
             match self.wait_for_addresses(node, &mut signals).await? {
                 Some(node) => self.spawn(node, &mut signals).await,
                 None => Ok(None),
@@ -143,7 +149,7 @@ impl ServeCommand {
         Ok(node)
     }
 
-    /// Returns `None` if the process has to stop while the node waits to rejoin.
+    /// `None` if the process has to stop while the node waits to rejoin, or for its service.
     async fn spawn<S: StateMachine>(
         &self,
         node: NodeBuilder<S>,
@@ -158,6 +164,11 @@ impl ServeCommand {
                 NotifyState::Status(&format!("waiting to rejoin: {reason}")),
                 NotifyState::ExtendTimeoutUsec(START_TIME.as_micros() as u32),
             ]);
+        });
+        let reported = waiting.clone();
+        let node = in_supervised_process(node, self.node.cluster_path(), move |reason| {
+            reported.set(()).ok();
+            notify_systemd(&[NotifyState::Status(reason)]);
         });
         let stopped = async {
             waiting.wait().await;
@@ -195,6 +206,7 @@ impl ServeCommand {
             actix_rt::spawn(async move {
                 while graph.changed().await.is_ok() {
                     announce(ready(&graph.borrow_and_update(), id, address));
+                    notify_systemd(&[NotifyState::Status("")]);
                 }
             });
             let mut result = Ok(Exit::Done);

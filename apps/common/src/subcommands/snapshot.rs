@@ -7,27 +7,19 @@ use std::path::Path;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use paxos_actors::internal::{failure_of, save_snapshot};
 use paxos_actors::log::{SnapshotContent, SnapshotReport, Snapshots};
 use paxos_core::service::replica::service_of_snapshot;
-use paxos_core::{NodeId, Replica, RestoreError, RoleKind, Slot, StateMachine};
-use paxos_net::client::{Client, ClientError};
-use paxos_net::internal::measured_timeout;
+use paxos_core::{NodeId, Replica, RestoreError, Slot, StateMachine};
+use paxos_net::client::Client;
 use serde::Serialize;
-use tokio::time::{Instant, sleep};
 
-use crate::cli::exit::{Exit, Fault};
+use crate::cli::exit::{Exit, Fault, of_call};
 use crate::cli::options::{Common, NodeOptions};
 use crate::cli::output::Output;
-use crate::subcommands::versions::ClusterVersions;
 
 #[doc(hidden)]
 pub use crate::compat::in_snapshot::*;
-
-/// The interval between two checks whether a node has saved its snapshot.
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
-
-/// The interval between two messages that a node is still creating its snapshot.
-const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
 const NOW_EXAMPLES: &str = "\
 Examples:
@@ -102,7 +94,7 @@ impl SnapshotCommand {
     /// Runs the subcommand.
     ///
     /// # Errors
-    /// See [`ClientError`]. Also if a snapshot is damaged or a folder cannot be read.
+    /// See [`paxos_net::ClientError`]. Also if a snapshot is damaged or a folder cannot be read.
     pub fn run(&self, output: &Output) -> anyhow::Result<Exit> {
         match &self.action {
             Action::Now { node, common } => save_now(*node, common, output),
@@ -134,16 +126,19 @@ fn save_now(only: Option<u64>, common: &Common, output: &Output) -> anyhow::Resu
         let mut lines = Vec::new();
         let mut missed = Vec::new();
         for node in nodes {
-            match save(client, node, needed, common.timeout, output).await {
+            match save_snapshot(client, node, needed, common.timeout, output).await {
                 Ok(end) => lines.push(SavedLine { node: node.0, saved: end.0 - 1 }),
                 // The other nodes need not wait until this one is up again.
                 Err(error)
                     if only.is_none()
-                        && matches!(Exit::of(&error), Exit::NoQuorum | Exit::TryAgain) =>
+                        && matches!(
+                            Exit::of_code(error.exit_code()),
+                            Exit::NoQuorum | Exit::TryAgain
+                        ) =>
                 {
                     missed.push(failure_of(node, &error));
                 }
-                Err(error) => return Err(error),
+                Err(error) => return Err(error.into()),
             }
         }
         Ok((lines, missed))
@@ -168,73 +163,16 @@ fn save_now(only: Option<u64>, common: &Common, output: &Output) -> anyhow::Resu
 /// can take minutes. If the client has an adaptive timeout, it grows in a slow cluster.
 ///
 /// # Errors
-/// See [`ClientError`]. Also if the snapshot is not saved in time.
+/// See [`paxos_net::ClientError`]. Also if the snapshot is not saved in time.
 pub async fn save(
     client: &Client,
     node: NodeId,
     end: Slot,
-    mut timeout: Duration,
+    timeout: Duration,
     output: &Output,
 ) -> anyhow::Result<Slot> {
-    let began = Instant::now();
-    let mut deadline = began + timeout;
-    let mut next_message = began + PROGRESS_INTERVAL;
-    let mut last_check = began;
-    let mut requested = false;
-    loop {
-        let report: Result<_, ClientError> = client.status(node).await;
-        let report = report?;
-        let saved = report.status.snapshot_end;
-        // A witness rejects the request, so send it immediately. Send it even if the snapshot
-        // exists already, because the node then checks for an administrator's certificate.
-        let is_witness = !report.hosts.contains(&RoleKind::Learner);
-        // A node ignores the request until it has applied its first slot.
-        let is_ready = report.next >= end && (report.next > Slot::FIRST || saved >= end);
-        if !requested && (is_witness || is_ready) {
-            client.take_snapshot(node).await?;
-            requested = true;
-            deadline = Instant::now() + timeout;
-            // Before the request, a node with a database reports a commit, which has no file.
-            continue;
-        }
-        if requested && saved >= end {
-            return Ok(saved);
-        }
-        let now = Instant::now();
-        if report.creating_snapshot {
-            deadline += now - last_check;
-            if now >= next_message {
-                next_message = now + PROGRESS_INTERVAL;
-                let took = began.elapsed().as_secs();
-                output.message(format_args!("node {}: creating a snapshot, {took} s", node.0));
-            }
-        }
-        last_check = now;
-        if now >= deadline {
-            let longer = measured_timeout(client).await;
-            deadline += longer.saturating_sub(timeout);
-            timeout = timeout.max(longer);
-        }
-        if now >= deadline {
-            let alarms = ClusterVersions::ask(client).await.alarms(node).join("; ");
-            let why = match report.status.alarms {
-                _ if !alarms.is_empty() => &alarms,
-                0 => "use a longer --timeout",
-                _ => "it has raised an alarm, see its log",
-            };
-            let text = format!("node {} saved no snapshot in time: {why}", node.0);
-            return Err(Fault::new(Exit::TryAgain, text).into());
-        }
-        sleep(POLL_INTERVAL).await;
-    }
-}
-
-/// An error of [`save`] as text that names the node once.
-pub(super) fn failure_of(node: NodeId, error: &anyhow::Error) -> String {
-    match error.downcast_ref::<ClientError>() {
-        Some(error) => format!("node {}: {}", node.0, error.reason()),
-        None => error.to_string(),
-    }
+    let saved = save_snapshot(client, node, end, timeout, output).await;
+    saved.map_err(|error| of_call(error.into()))
 }
 
 /// Lists the snapshots in the folder of a node. Fails if one of them is damaged.

@@ -3,10 +3,7 @@
 use std::time::Duration;
 
 use paxos_net::Client;
-use paxos_net::internal::measured_timeout;
 use tokio::time::{Instant, sleep, sleep_until};
-
-use crate::cli::app::poll;
 
 /// Enough for a few calls in a row, each with a handshake and a quorum round.
 const ROUND_TRIPS: u32 = 20;
@@ -27,27 +24,6 @@ pub(super) async fn within<T>(
     tokio::select! {
         biased;
         result = work => Some(result),
-        () = expiry => None,
-    }
-}
-
-/// Polls for at most `floor`. With an adaptive timeout, a slow cluster then gets further time.
-pub(super) async fn poll_patiently<T>(
-    client: &Client,
-    floor: Duration,
-    attempt: impl AsyncFnMut() -> Option<T>,
-) -> Option<T> {
-    let expiry = async {
-        let began = Instant::now();
-        sleep(floor).await;
-        // Slow disks show only while they write.
-        while let Some(rest) = measured_timeout(client).await.checked_sub(began.elapsed()) {
-            sleep(rest).await;
-        }
-    };
-    tokio::select! {
-        biased;
-        result = poll(Duration::MAX, attempt) => result,
         () = expiry => None,
     }
 }

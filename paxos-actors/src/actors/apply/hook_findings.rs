@@ -5,8 +5,8 @@ use std::time::Duration;
 use paxos_core::NodeId;
 use paxos_net::{HealthFinding, Severity, Symptom};
 
-use crate::runtime::health::SERVICE_REASON;
 use crate::runtime::service::AnyReplica;
+use crate::runtime::stuck_call::SERVICE_REASON;
 
 /// A correction within the same version would make the replicas differ.
 const ADVICE: &str = "repair the state with a command, or correct the service in a new `VERSION`";

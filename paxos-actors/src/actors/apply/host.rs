@@ -75,17 +75,18 @@ impl ApplyHost for ActorHost {
         watch: Option<SlotWatch<'_>>,
     ) -> Result<Applied, ApplyError> {
         let stop = &self.router.stop;
-        let applied = match watch {
-            Some(SlotWatch { on_command, on_failure }) => {
+        let apply = || match watch {
+            Some(SlotWatch { on_command, on_failure, on_hook }) => {
                 let on_command = &mut |index| {
                     if !stop.is_aborted() {
                         on_command(index);
                     }
                 };
-                replica.apply(slot, value, Some(SlotWatch { on_command, on_failure }))?
+                replica.apply(slot, value, Some(SlotWatch { on_command, on_failure, on_hook }))
             }
-            None => replica.apply(slot, value, None)?,
+            None => replica.apply(slot, value, None),
         };
+        let applied = self.router.upkeep.call().in_slot(slot, apply)?;
         if stop.is_aborted() { Err(ApplyError::Aborted) } else { Ok(applied) }
     }
 

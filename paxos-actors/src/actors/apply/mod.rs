@@ -292,6 +292,10 @@ impl ApplyActor {
     }
 
     fn report_deadline(&mut self) {
+        // Further batches would only wait, and `next_deadline` may be the hook that fails.
+        if self.applier.failed_hook().is_some() && !self.applier.held().is_empty() {
+            return;
+        }
         let replica = self.applier.parts().replica;
         // On a full disk, ticks would use up the space that is reserved for promises.
         let due = match self.router.backpressure.log_capacity() {

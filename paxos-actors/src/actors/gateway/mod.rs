@@ -46,6 +46,7 @@ use schedule::Schedule;
 use crate::actors::state::StoreRules;
 use crate::applier::watches::{refuse, send_replies};
 use crate::log::DiskSpace;
+use crate::log::known_commands::KnownCommands;
 use crate::runtime::admission::LogCapacity;
 use crate::runtime::failure::Failure;
 use crate::runtime::messages::{
@@ -140,6 +141,12 @@ impl GatewayActor {
     /// The guard waits for heartbeats that come at this interval.
     pub(crate) fn with_heartbeat_interval(mut self, interval: Duration) -> Self {
         self.heartbeat_interval = interval;
+        self
+    }
+
+    /// During an upgrade, the gateway refuses the commands that the earlier program lacks.
+    pub(crate) fn with_known_commands(mut self, commands: KnownCommands) -> Self {
+        self.request_table.set_known_commands(commands);
         self
     }
 

@@ -40,6 +40,7 @@ use paxos_net::protocol::{
 
 use super::pending::{AdmissionKind, Connection, Pending, Source};
 use crate::config::gateway_options::GatewayOptions;
+use crate::log::known_commands::KnownCommands;
 use crate::runtime::admission::LogCapacity;
 use crate::runtime::messages::{AppliedBatch, PooledAnswer, QueryGroup, WatchRequest};
 use batch_delay::BatchDelay;
@@ -168,6 +169,10 @@ impl RequestTable {
 
     pub(super) fn set_accepted_encodings(&mut self, encodings: Option<AcceptedEncodings>) {
         self.proposals.set_accepted_encodings(encodings);
+    }
+
+    pub(super) fn set_known_commands(&mut self, commands: KnownCommands) {
+        self.proposals.set_known_commands(commands);
     }
 
     /// Adds a check of commands. While this node leads, it refuses commands that fail the check,

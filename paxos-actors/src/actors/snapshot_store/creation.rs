@@ -16,10 +16,10 @@ use paxos_core::{Manifest, RestoreError, Slot, StateDigest, Value};
 use super::{LOG_TARGET, SnapshotStore};
 use crate::log::{SnapshotError, Snapshots, StateFile};
 use crate::runtime::failure::Failure;
-use crate::runtime::health::SERVICE_REASON;
 use crate::runtime::messages::{ApplyInput, SnapshotRequest};
 use crate::runtime::service::BoxedReplica;
 use crate::runtime::service::pipe::PipeReader;
+use crate::runtime::stuck_call::SERVICE_REASON;
 
 /// What the apply actor contributes to a snapshot.
 pub(crate) enum LiveState {

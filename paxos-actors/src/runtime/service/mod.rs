@@ -1,5 +1,6 @@
 //! A service without its types, so that the actors are compiled once and not for each service.
 
+pub(crate) mod current_call;
 mod logged_command;
 pub(crate) mod panics;
 pub(crate) mod pipe;
@@ -13,7 +14,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use paxos_core::encoding::marks;
 use paxos_core::internal::{
-    self, CommandPlace, DropHistory, OverdueTimer, SnapshotEncoder, SnapshotSource,
+    self, CommandPlace, CommandVariants, DropHistory, OverdueTimer, SnapshotEncoder, SnapshotSource,
 };
 use paxos_core::service::replica::service_of_snapshot;
 use paxos_core::service::values::decode_request;
@@ -46,6 +47,7 @@ pub(crate) struct AnyService {
     pub(crate) offered: u32,
     pub(crate) types: fn() -> ServiceTypes,
     pub(crate) family: fn() -> u64,
+    pub(crate) command_variants: fn() -> Option<CommandVariants>,
     pub(crate) check_command: fn(&[u8], u32) -> Result<(), Rejection>,
     pub(crate) from_snapshot: fn(Option<&[u8]>, Configurations) -> Restoration,
     pub(crate) restore_verified: fn(&[u8]) -> Restoration,
@@ -63,6 +65,7 @@ impl AnyService {
             offered: S::VERSION,
             types: Replica::<Timed<S>>::types,
             family: Replica::<Timed<S>>::family,
+            command_variants: internal::command_variants::<Timed<S>>,
             check_command: |command, version| {
                 panics::catch(|| Replica::<Timed<S>>::check_command(command, version)).map_err(
                     |panic| Rejection::Unreadable(format!("the service panicked: {panic}")),
@@ -281,7 +284,7 @@ impl<S: StateMachine> AnyReplica for Replica<S> {
     }
 
     fn report_deadline_or_tick(&mut self) -> Option<LocalMessage> {
-        Replica::report_deadline_or_tick(self)
+        report_or_ask_for_batch(self, Replica::report_deadline_or_tick)
     }
 
     fn restored(&self) -> Restored {
@@ -289,7 +292,7 @@ impl<S: StateMachine> AnyReplica for Replica<S> {
     }
 
     fn report_deadline(&mut self) -> Option<LocalMessage> {
-        Replica::report_deadline(self)
+        report_or_ask_for_batch(self, Replica::report_deadline)
     }
 
     fn overdue_timer(&self) -> Option<OverdueTimer> {
@@ -386,4 +389,14 @@ impl<S: StateMachine> AnyReplica for Replica<S> {
     fn database(&mut self) -> Option<&mut Database> {
         Database::of(self)
     }
+}
+
+/// A panic in `next_deadline` changes no state. The next batch calls that hook again, and then
+/// fails in a slot, where the node can name the hook and wait before it.
+fn report_or_ask_for_batch<S: StateMachine>(
+    replica: &mut Replica<S>,
+    report: fn(&mut Replica<S>) -> Option<LocalMessage>,
+) -> Option<LocalMessage> {
+    let at_once = LocalMessage::ServiceDeadline { next: replica.next(), at: Some(Time(0)) };
+    panics::catch(|| report(replica)).unwrap_or(Some(at_once))
 }

@@ -4,6 +4,7 @@ use std::any::Any;
 use std::cell::{Cell, RefCell};
 use std::io::{self, Write};
 use std::panic::{self, AssertUnwindSafe};
+use std::rc::Rc;
 use std::sync::{Once, OnceLock};
 
 use bytes::Bytes;
@@ -11,8 +12,10 @@ use paxos_core::encoding::marks;
 use paxos_core::{Slot, Value};
 use thiserror::Error;
 
+use crate::database::is_of_disk;
 use crate::shortage;
 
+use super::current_call::{self, ServiceCall};
 use super::logged_command::LoggedCommand;
 
 type Decoder = fn(&Value) -> Vec<LoggedCommand>;
@@ -20,13 +23,8 @@ type Decoder = fn(&Value) -> Vec<LoggedCommand>;
 /// Gets the cause of the failure of one command.
 pub(super) type CauseReport = Box<dyn FnOnce(&str)>;
 
-/// A call into the service.
-#[derive(Clone, Copy)]
-pub(super) enum ServiceCall {
-    /// The command with this index.
-    Command(u32),
-    Hook(&'static str),
-}
+/// Gets the name of each hook that begins, and again with the cause if it fails.
+pub type HookReport = Rc<dyn Fn(&'static str, Option<&str>)>;
 
 /// A panic of the service in a slot, with advice for the operator.
 #[derive(Debug, Error)]
@@ -46,6 +44,8 @@ thread_local! {
     static APPLYING: RefCell<Option<(Slot, Value, Decoder)>> = const { RefCell::new(None) };
     /// Set while a command of a watched slot runs.
     static REPORT: Cell<Option<CauseReport>> = const { Cell::new(None) };
+    /// Set while a watched slot runs.
+    static HOOK_REPORT: RefCell<Option<HookReport>> = const { RefCell::new(None) };
     /// Whether this thread applies a stored log outside of a node.
     static IS_OFFLINE: Cell<bool> = const { Cell::new(false) };
 }
@@ -60,6 +60,13 @@ pub fn set_abort_writer(write: fn(&str)) {
 #[inline]
 pub(super) fn begin(call: ServiceCall) {
     CALL.set(Some(call));
+    current_call::publish(call);
+    report_hook(call, None);
+}
+
+/// Sets the function that follows the hooks, until the end of [`catch_in_slot`].
+pub(super) fn watch_hooks(report: HookReport) {
+    HOOK_REPORT.set(Some(report));
 }
 
 /// Sets the function that gets the message of a panic in this slot. Returns the previous one.
@@ -68,8 +75,15 @@ pub(super) fn replace_report(report: Option<CauseReport>) -> Option<CauseReport>
 }
 
 /// A database has failed in the last call, or before it.
-pub(super) fn keep_call() {
-    FAILED_CALL.set(FAILED_CALL.get().or(CALL.get()));
+pub(super) fn keep_call(error: &io::Error) {
+    if FAILED_CALL.get().is_none()
+        && let Some(call) = CALL.get()
+    {
+        FAILED_CALL.set(Some(call));
+        if !is_of_disk(error) {
+            report_hook(call, Some(&marks::printable(error)));
+        }
+    }
 }
 
 /// The slot and the call in which a database has failed.
@@ -103,7 +117,9 @@ pub(super) fn catch_in_slot<T>(
     }
     let applied = catch(apply);
     APPLYING.set(None);
-    applied.map_err(|message| report(slot, value, decode, &message))
+    let applied = applied.map_err(|message| report(slot, value, decode, &message));
+    HOOK_REPORT.set(None);
+    applied
 }
 
 /// Applies slots outside of a node, where a panic needs other advice. After an abort, no caller
@@ -129,9 +145,21 @@ fn extend_panic_hook() {
     }));
 }
 
+#[inline]
+fn report_hook(call: ServiceCall, cause: Option<&str>) {
+    if let ServiceCall::Hook(name) = call
+        && let Some(report) = HOOK_REPORT.with_borrow(Option::clone)
+    {
+        report(name, cause);
+    }
+}
+
 fn report(slot: Slot, value: &Value, decode: Decoder, message: &str) -> SlotPanic {
     if let Some(report) = REPORT.take() {
         report(message);
+    }
+    if let Some(call) = CALL.get() {
+        report_hook(call, Some(message));
     }
     let place = place(slot, CALL.get(), value, decode);
     let advice = match CALL.get() {

@@ -8,7 +8,8 @@ use serde::de::value::Error as Stopped;
 use serde::de::{DeserializeOwned, Deserializer, Error, Visitor};
 use serde::{Deserialize, Serialize, forward_to_deserialize_any};
 
-use super::panics::{self, ServiceCall};
+use super::current_call::ServiceCall;
+use super::panics;
 use crate::database::Database;
 use crate::runtime::system::coarse_time;
 
@@ -29,7 +30,7 @@ impl<S: StateMachine> StateMachine for Timed<S> {
     forward_state_machine! {
         self.0: S,
         except try_apply, try_query_for, allows_command,
-        on_timer, on_session_end, on_leader_change, on_upgrade
+        next_deadline, on_timer, on_session_end, on_leader_change, on_upgrade
     }
 
     fn try_apply(&mut self, context: &mut Context<'_>, command: S::Command) -> Option<S::Reply> {
@@ -59,6 +60,11 @@ impl<S: StateMachine> StateMachine for Timed<S> {
         is_allowed
     }
 
+    fn next_deadline(&self) -> Option<Time> {
+        panics::begin(ServiceCall::Hook("next_deadline"));
+        self.0.next_deadline()
+    }
+
     fn on_timer(&mut self, context: &mut Context<'_>) {
         self.hook("on_timer", |service| service.on_timer(context));
     }
@@ -86,8 +92,8 @@ impl<S: StateMachine> Timed<S> {
     /// The rest of a slot runs after a database has failed, but its error names the first call.
     fn note_failure(&mut self) {
         let database = self.0.external_state().and_then(|state| state.downcast_ref::<Database>());
-        if database.is_some_and(Database::has_error) {
-            panics::keep_call();
+        if let Some(error) = database.and_then(Database::error) {
+            panics::keep_call(error);
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Finds the command in which a slot fails.
+//! Finds the command or the hook in which a slot fails.
 
 use std::rc::Rc;
 
@@ -7,15 +7,17 @@ use paxos_core::internal::apply_watched;
 use paxos_core::{Applied, Replica, Slot, StateMachine, Undecodable, Value};
 
 use super::logged_command::LoggedCommand;
-use super::panics;
+use super::panics::{self, HookReport};
 use crate::database::{Database, is_of_disk};
 
-/// Follows the commands of one slot.
+/// Follows the calls of one slot.
 pub struct SlotWatch<'a> {
     /// Gets the index of each command before it runs, and `None` after it, unless it has failed.
     pub on_command: &'a mut dyn FnMut(Option<u32>),
     /// Gets a command with the message of its panic, or with the error of its database.
     pub on_failure: Rc<FailureSink>,
+    /// Gets the name of each hook before it runs, and again with the cause if it fails.
+    pub on_hook: HookReport,
 }
 
 type FailureSink = dyn Fn(LoggedCommand, &str);
@@ -36,6 +38,7 @@ impl SlotWatch<'_> {
                 }
             })
         };
+        panics::watch_hooks(self.on_hook.clone());
         let mut has_failed = false;
         apply_watched(replica, slot, value, &mut |machine, index| {
             // A slot runs on after an error of its database. Only the first call is at fault.

@@ -34,8 +34,14 @@ pub(super) struct CommandLog {
     pub(super) executed: Vec<u32>,
     /// Whether some program fails at one of them.
     pub(super) has_defect: bool,
-    /// The first one at which this program fails, and its slot.
-    failure: Option<(Slot, u64)>,
+    /// The first call in which this program fails.
+    failure: Option<FailedCall>,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum FailedCall {
+    Command(Slot, u64),
+    Hook(Slot),
 }
 
 /// A simulated node during one call of its applier.
@@ -78,7 +84,7 @@ impl World<'_> {
             now: self.hosts[&node].clock.time_at(self.now),
             upkeep: running.upkeep.status(),
             forks: if running.is_starting { None } else { Some(&mut running.forks) },
-            defects: self.plan.failing_commands.map(|_| (&self.defects, running.program)),
+            defects: self.plan.failing_commands.map(|_| (&self.defects, self.hosts[&node].program)),
             outputs: &mut running.outputs,
             new_slot: None,
             commands: CommandLog::default(),
@@ -97,10 +103,11 @@ impl World<'_> {
         &mut self,
         node: NodeId,
         error: ApplyError,
-        failure: Option<(Slot, u64)>,
+        failure: Option<FailedCall>,
     ) -> Result<(), String> {
         match (error, failure) {
-            (_, Some((slot, command))) => {
+            (_, Some(FailedCall::Hook(slot))) => self.fail_in_hook(node, slot),
+            (_, Some(FailedCall::Command(slot, command))) => {
                 self.fail_in_command(node, slot, command);
                 Ok(())
             }
@@ -168,6 +175,11 @@ impl ApplyHost for SimulatedHost<'_> {
         // Nothing panics at a failing command. The slot runs on without further notes, and then the
         // process ends before it reveals anything.
         let log = &mut self.commands;
+        if defects.hooks.fails(slot, program) {
+            watch.inspect(|watch| (watch.on_hook)("on_timer", Some("a simulated panic")));
+            log.failure = Some(FailedCall::Hook(slot));
+            return Err(ApplyError::Aborted);
+        }
         let mut begun = None;
         let applied = apply_watched(replica, slot, value, &mut |machine: &mut Services, index| {
             // The growth of the sum shows which command has run.
@@ -179,7 +191,7 @@ impl ApplyHost for SimulatedHost<'_> {
                 log.executed.push(index);
                 log.has_defect |= defects.contains(command);
                 if defects.fails(command, self.me, program) {
-                    log.failure.get_or_insert((slot, command));
+                    log.failure.get_or_insert(FailedCall::Command(slot, command));
                 }
             }
             begun = index.map(|index| (index, sum));

@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use super::client::{Client, ClientOperation, PendingOperation};
 use super::events::Event;
+use super::failing_hooks::HookDefects;
 use super::faults::StopKind;
 use super::plan::{FaultKind, FaultRate, Plan, separate_random};
 use super::services::Service;
@@ -63,6 +64,8 @@ pub struct DropCounts {
     pub pages_from_disk: u64,
     /// Fetched states that a waiting replica has restored, although its learner had passed them.
     pub passed_states: u64,
+    /// Waits before a failing hook that have ended with a further failure.
+    pub hook_waits: u64,
 }
 
 /// The failing commands of a run.
@@ -73,6 +76,7 @@ pub(super) struct Defects {
     /// The newest program.
     pub(super) program: u64,
     pub(super) checker: Drops,
+    pub(super) hooks: HookDefects,
     by_command: BTreeMap<u64, Defect>,
     will_correct: bool,
     /// The next command is the last one, and fails on all replicas.
@@ -138,6 +142,7 @@ impl Defects {
             random: Random::new(plan.adaptation.seed.rotate_left(24)),
             program: 0,
             checker: Drops::default(),
+            hooks: HookDefects::default(),
             by_command: BTreeMap::new(),
             will_correct: false,
             wants_last: false,
@@ -263,18 +268,25 @@ impl World<'_> {
         self.trace(node, || format!("-- fails at the command {command} in {slot}"));
         self.counts.drops.failures += 1;
         self.counts.drops.late_failures += u64::from(self.defects.checker.is_completed(slot));
-        if !self.is_drop_promised(node, slot)
+        let is_corrected = !self.is_drop_promised(node, slot)
             && self.defects.correct(command)
-            && !std::mem::replace(&mut self.defects.will_correct, true)
-        {
-            self.counts.drops.corrections += 1;
-            let delay = self.defects.random.duration_below(CORRECTION_TIME);
-            self.schedule(delay, Event::Deploy);
-        } else if self.healed.is_none() && self.defects.random.below(20) == 0 {
+            && self.await_correction();
+        if !is_corrected && self.healed.is_none() && self.defects.random.below(20) == 0 {
             self.schedule(Duration::ZERO, Event::Deploy);
         }
         let stop_kind = self.or_power_failure(StopKind::Kill);
         self.stop(node, stop_kind);
+    }
+
+    /// The operator will deploy the next program. Returns false if that was known.
+    pub(super) fn await_correction(&mut self) -> bool {
+        if std::mem::replace(&mut self.defects.will_correct, true) {
+            return false;
+        }
+        self.counts.drops.corrections += 1;
+        let delay = self.defects.random.duration_below(CORRECTION_TIME);
+        self.schedule(delay, Event::Deploy);
+        true
     }
 
     /// The first replica has got past a command that can fail. If the nodes restart now, only its
@@ -348,7 +360,7 @@ impl World<'_> {
             && self.agreement.memberships().at(slot).replicas().all(takes_part)
     }
 
-    fn or_power_failure(&mut self, stop_kind: StopKind) -> StopKind {
+    pub(super) fn or_power_failure(&mut self, stop_kind: StopKind) -> StopKind {
         let rate = self.plan.failing_commands.map_or(0, |plan| plan.power_losses);
         if self.healed.is_none() && self.defects.random.below(1000) < rate {
             StopKind::PowerFailure

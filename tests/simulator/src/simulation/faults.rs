@@ -356,7 +356,8 @@ impl World<'_> {
             _ => self.plan.last_service_version(),
         };
         host.may_lack_note |= host.release < FrameworkVersion::V4;
-        let (mut running, recovered) = match host.start(&self.plan, seed, now, self.bug) {
+        host.program = self.defects.program;
+        let (running, recovered) = match host.start(&self.plan, seed, now, self.bug) {
             Ok(started) => started,
             Err(message) => {
                 host.lost = true;
@@ -382,9 +383,9 @@ impl World<'_> {
         self.apply_chosen_membership();
         for (slot, (_, value)) in unapplied {
             self.check_verdict(slot, &value)?;
+            self.draw_failing_hook(slot);
         }
         self.replication.started(node, running.next().unwrap_or(first));
-        running.program = self.defects.program;
         self.trace(node, || format!("starts, incarnation {}", running.incarnation()));
         self.start_roles(node, running)
     }

@@ -60,6 +60,8 @@ pub struct Host {
     pub lost: bool,
     /// Whether a power loss, a disk fault or an old release may have cost its gate the note.
     pub may_lack_note: bool,
+    /// The number of the program of its last start, which determines the calls at which it fails.
+    pub program: u64,
     /// The end of its current pause.
     pub paused_until: Time,
 }
@@ -89,6 +91,7 @@ impl Host {
             damaged: false,
             lost: false,
             may_lack_note: false,
+            program: 0,
             paused_until: Time(0),
         }
     }
@@ -125,7 +128,8 @@ impl Host {
         }
         let has_files = self.role.learns() && self.release >= FrameworkVersion::V4;
         let disk = if has_files { bug.disk(self.me, &self.disk).for_replica() } else { None };
-        OpenedGate::open(disk, options).map_err(|error| error.to_string())
+        OpenedGate::open(disk, options, plan.hook_options(self.program))
+            .map_err(|error| error.to_string())
     }
 
     /// Starts the node from its disk. Its replica has not replayed the log yet.

@@ -14,6 +14,7 @@ mod dates;
 mod events;
 mod eviction;
 mod failing_commands;
+mod failing_hooks;
 mod faults;
 mod followers;
 mod frameworks;

@@ -72,8 +72,6 @@ pub struct Running {
     pub(super) outputs: VecDeque<ReplicaOutput>,
     /// Whether the replica still replays the log.
     pub(super) is_starting: bool,
-    /// The number of its program, which determines the commands at which it fails.
-    pub(super) program: u64,
     /// Whether the state machine is busy. Its inputs then wait.
     pub busy: bool,
     /// How often it has been busy.
@@ -213,7 +211,6 @@ impl Running {
             applier,
             outputs: VecDeque::new(),
             is_starting: true,
-            program: 0,
             drops_for_snapshots: Vec::new(),
             due_snapshot: None,
             snapshots,

@@ -94,6 +94,8 @@ pub struct Plan {
     pub rejoins: bool,
     /// If set, programs fail at some commands, and each replica has a gate.
     pub failing_commands: Option<FailingCommands>,
+    /// Whether they also fail in hooks.
+    pub failing_hooks: bool,
     /// The options of every node.
     pub settings: Settings,
 }
@@ -281,6 +283,7 @@ impl Plan {
             has_planned_steps: false,
             rejoins: false,
             failing_commands: None,
+            failing_hooks: false,
             roles_change: faults.contains_key(&FaultKind::MembershipChange),
             faults,
             fault_period,

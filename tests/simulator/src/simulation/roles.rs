@@ -212,6 +212,7 @@ impl World<'_> {
                 }
                 if self.plan.failing_commands.is_some() {
                     self.check_verdict(slot, &value)?;
+                    self.draw_failing_hook(slot);
                 }
                 self.submit_effect(node, Effect::Apply { slot, value })
             }

@@ -7,12 +7,12 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
+use paxos_actors::internal::{MANIFEST, STATE, Spool};
 use paxos_actors::log::Staging;
 use tempfile::TempDir;
 
-use super::files::{BackupManifest, CheckedBackup, MANIFEST, STATE, damaged};
+use super::files::{CheckedBackup, damaged, parse_manifest};
 use super::folder::BackupFolder;
-use super::spool::Spool;
 use crate::cli::exit::{Exit, Fault};
 
 /// The first bytes of a compressed file, and the command that unpacks it.
@@ -94,8 +94,9 @@ pub(super) fn read_archive(
     match (files.manifest, files.snapshot, files.folder) {
         // Release 0.3.0 also takes a single backup that lies beside a continuous one.
         (Some(text), Some(snapshot), _) => {
-            let manifest = BackupManifest::parse(&name.join(MANIFEST), &text)?;
-            manifest.check(&name.join(STATE), snapshot, &|_| ()).map(StoredBackup::Single)
+            let manifest = parse_manifest(&name.join(MANIFEST), &text)?;
+            CheckedBackup::of_manifest(manifest, &name.join(STATE), snapshot, &|_| ())
+                .map(StoredBackup::Single)
         }
         (_, _, Some((_, copy))) => BackupFolder::open_unpacked(copy).map(StoredBackup::Continuous),
         (None, None, None) if files.has_data_directory => {

@@ -7,16 +7,16 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use paxos_actors::internal::write_plain_file;
+use paxos_actors::internal::{Spool, claim_folder};
 use paxos_core::StateMachine;
 use paxos_core::service::replica::service_of_snapshot;
 use serde::Serialize;
 use tempfile::TempPath;
 
-use super::download::SnapshotDownload;
-use super::files::{CheckedBackup, claim_folder};
+use super::download_of;
+use super::files::CheckedBackup;
 use super::moment::LogMoment;
 use super::restore_source::read_state;
-use super::spool::Spool;
 use crate::cli::exit::{Exit, Fault};
 use crate::cli::options::Common;
 use crate::cli::output::Output;
@@ -103,10 +103,10 @@ impl ExportCommand {
         scratch: &Path,
         output: &Output,
     ) -> anyhow::Result<CheckedBackup> {
-        let download = SnapshotDownload::new(&self.common, decode_state::<S>, output)?;
+        let download = download_of(&self.common, decode_state::<S>, output)?;
         let path = scratch.join("download");
         let spool = || Spool::create(&path);
-        self.common.with_client(async |client| download.run(client, &spool).await)?;
+        self.common.with_client(async |client| Ok(download.run(client, &spool).await?))?;
         Ok(CheckedBackup::of_snapshot(download.cluster, &path)?)
     }
 

@@ -4,7 +4,6 @@
 mod archive;
 mod conversion;
 mod dates;
-mod download;
 mod export;
 mod files;
 mod folder;
@@ -17,21 +16,21 @@ mod restore;
 mod restore_source;
 mod rewind;
 mod slot_file;
-mod spool;
 mod trial;
 mod verify;
 mod walk;
 
 use std::env::temp_dir;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use anyhow::Context;
 use clap::Args;
-use paxos_core::{NodeId, StateMachine};
+use paxos_actors::internal::SnapshotDownload;
+use paxos_core::{NodeId, RestoreError, StateMachine};
 
 use self::archive::StoredBackup;
 pub(crate) use self::conversion::StateConversion;
-use self::download::{SnapshotDownload, StateDecoder};
 pub(crate) use self::export::ExportCommand;
 use self::follow::{FollowOptions, forget_stopped};
 use self::moment::LogMoment;
@@ -48,6 +47,8 @@ use crate::subcommands::snapshot::decode_state;
 pub use self::slot_file::decode_slot_frame;
 #[doc(hidden)]
 pub use crate::compat::in_backup::*;
+
+type DecodeState = fn(&[u8]) -> Result<(), RestoreError>;
 
 /// The arguments of `backup`.
 #[derive(Args, Debug)]
@@ -142,7 +143,7 @@ impl BackupCommand {
     fn run_with(
         &self,
         output: &Output,
-        decode: StateDecoder,
+        decode: DecodeState,
         trial: StateTrial,
     ) -> anyhow::Result<Exit> {
         if self.forget_stopped {
@@ -156,6 +157,7 @@ impl BackupCommand {
                 self.dir(),
                 &self.common,
                 self.download(output, decode)?,
+                output,
             );
         }
         let place = BackupPlace::of(self.dir());
@@ -163,7 +165,7 @@ impl BackupCommand {
         let download = self.download(output, decode)?;
         let (manifest, snapshot) = self
             .common
-            .with_client(async |client| download.run(client, &|| target.spool()).await)?;
+            .with_client(async |client| Ok(download.run(client, &|| target.spool()).await?))?;
         let progress = Progress::start(output, "writing the backup".to_owned(), None);
         target
             .write(&manifest, snapshot)
@@ -185,11 +187,27 @@ impl BackupCommand {
         self.dir.as_deref().expect("only --forget-stopped needs none")
     }
 
-    fn download(&self, output: &Output, decode: StateDecoder) -> anyhow::Result<SnapshotDownload> {
+    fn download(&self, output: &Output, decode: DecodeState) -> anyhow::Result<SnapshotDownload> {
         Ok(SnapshotDownload {
             only: self.node.map(NodeId),
             without_quorum: self.without_quorum,
-            ..SnapshotDownload::new(&self.common, decode, output)?
+            ..download_of(&self.common, decode, output)?
         })
     }
+}
+
+/// A download of every acknowledged command, from any node.
+fn download_of(
+    common: &Common,
+    decode: DecodeState,
+    output: &Output,
+) -> anyhow::Result<SnapshotDownload> {
+    Ok(SnapshotDownload {
+        cluster: common.client_config()?.cluster,
+        only: None,
+        without_quorum: false,
+        timeout: common.timeout,
+        decode: Arc::new(decode),
+        listener: Arc::new(output.clone()),
+    })
 }

@@ -6,14 +6,11 @@ use std::io::{self, BufWriter, ErrorKind, IsTerminal, Read};
 use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 
-use paxos_actors::log::Staging;
+use paxos_actors::internal::{BackupManifest, MANIFEST, NewBackup, STATE, Spool};
 
 use super::archive::{StoredBackup, read_archive, write_archive};
-use super::files::{
-    BackupManifest, Counted, MANIFEST, STATE, check_is_empty, claim_folder, unreadable,
-};
+use super::files::{CheckedBackup, Counted, parse_manifest, unreadable};
 use super::folder::BackupFolder;
-use super::spool::Spool;
 use crate::cli::exit::{Exit, Fault};
 
 /// Where a backup is.
@@ -25,7 +22,7 @@ pub(super) enum BackupPlace {
 }
 
 /// The claimed folder of a new backup, or else stdout.
-pub(super) struct BackupTarget(Option<Staging>);
+pub(super) struct BackupTarget(Option<NewBackup>);
 
 impl BackupPlace {
     pub(super) fn of(argument: &Path) -> Self {
@@ -37,10 +34,7 @@ impl BackupPlace {
         let Self::Path(path) = self else {
             return refuse_terminal(&io::stdout(), "stdout").map(|()| BackupTarget(None));
         };
-        // An interrupted run may have left this file, which the claim removes.
-        check_is_empty(path, &[STATE])?;
-        let staging = claim_folder(path, "backup")?;
-        check_is_empty(path, &[]).map(|()| BackupTarget(Some(staging)))
+        Ok(BackupTarget(Some(NewBackup::claim(path)?)))
     }
 
     /// Reads the backup. An archive is unpacked in the folder `near`. `on_read` gets the size of
@@ -66,10 +60,11 @@ impl BackupPlace {
         };
         let path = folder.join(MANIFEST);
         let text = fs::read(&path).map_err(|error| no_backup(folder, &error))?;
-        let manifest = BackupManifest::parse(&path, &text)?;
+        let manifest = parse_manifest(&path, &text)?;
         let path = folder.join(STATE);
         let file = File::open(&path).map_err(|error| unreadable(&path, &error))?;
-        manifest.check(&path, Spool::Stored(file), on_read).map(StoredBackup::Single)
+        CheckedBackup::of_manifest(manifest, &path, Spool::Stored(file), on_read)
+            .map(StoredBackup::Single)
     }
 }
 
@@ -77,21 +72,17 @@ impl BackupTarget {
     /// The place for the snapshot while it arrives.
     pub(super) fn spool(&self) -> io::Result<Spool> {
         match &self.0 {
-            Some(staging) => Spool::create(&staging.path().join(STATE)),
+            Some(backup) => backup.spool(),
             None => Ok(Spool::unnamed(None)),
         }
     }
 
     /// Completes the backup, durably.
     pub(super) fn write(self, manifest: &BackupManifest, mut snapshot: Spool) -> io::Result<()> {
-        let text = serde_json::to_vec_pretty(manifest)?;
-        if let Some(staging) = &self.0 {
-            let mut file = Spool::create(&staging.path().join(MANIFEST))?;
-            file.rewound()?.write_all(&text)?;
-            file.sync()?;
-            snapshot.sync()?;
-            return staging.publish(MANIFEST);
+        if let Some(backup) = self.0 {
+            return backup.publish(manifest, &snapshot);
         }
+        let text = serde_json::to_vec_pretty(manifest)?;
         let files: [(_, _, &mut dyn Read); 2] = [
             (STATE, manifest.bytes, snapshot.rewound()?),
             (MANIFEST, text.len() as u64, &mut &*text),

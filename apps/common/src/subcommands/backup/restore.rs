@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use clap::Args;
 use paxos_actors::internal::PlainFileCounts;
+use paxos_actors::internal::claim_folder;
 use paxos_actors::{ClusterFile, InitOptions, Preset};
 use paxos_core::{ClusterId, NodeId, StateMachine};
 use paxos_net::client::{Client, ClientConfig, ClientError};
@@ -13,7 +14,7 @@ use paxos_net::{Authority, Credentials, Identity};
 use serde::Serialize;
 
 use super::conversion::StateConversion;
-use super::files::{CheckedBackup, claim_folder};
+use super::files::CheckedBackup;
 use super::moment::{DatedSlot, LogMoment};
 use super::plain_file::{self, RestoreInput};
 use super::restore_source::RestoreSource;

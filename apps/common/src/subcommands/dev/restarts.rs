@@ -34,6 +34,9 @@ const RESTART_OFFSET: i32 = 100;
 /// How often the child looks for its parent, and the parent for a drop after a failure.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
+/// How often the parent looks for a drop otherwise. The nodes of a program may restart themselves.
+const IDLE_INTERVAL: Duration = Duration::from_secs(1);
+
 /// Runs the command line of this process as a child, until a signal or a lasting failure.
 pub(super) async fn supervise(dir: &Path, output: &Output) -> anyhow::Result<Exit> {
     let mut signals = Signals::catch()?;
@@ -47,7 +50,7 @@ pub(super) async fn supervise(dir: &Path, output: &Output) -> anyhow::Result<Exi
                 biased;
                 _ = signals.next() => return stop(child, signals.next()).await,
                 status = child.wait() => Some(status?),
-                () = sleep(POLL_INTERVAL), if restarts > 0 => None,
+                () = sleep(if restarts > 0 { POLL_INTERVAL } else { IDLE_INTERVAL }) => None,
             };
             for place in stored_drops(dir) {
                 if drops.insert(place) {

@@ -10,6 +10,7 @@ use paxos_net::protocol::{Call, Refused};
 
 use crate::actors::gateway::fair_queue::FairQueue;
 use crate::actors::gateway::pending::Pending;
+use crate::log::known_commands::KnownCommands;
 use crate::runtime::admission::LogCapacity;
 
 /// What an identity counts in a batch besides its text. Each command may have another one.
@@ -24,6 +25,7 @@ pub(super) struct ProposalBuilder {
     batch_bytes: usize,
     /// Checks that every replica can apply a command in this version of the service.
     check_command: CommandCheck,
+    known_commands: KnownCommands,
     encodings: Option<AcceptedEncodings>,
     /// The version of the service that the cluster runs, as far as this node knows.
     service_version: u32,
@@ -41,6 +43,7 @@ impl ProposalBuilder {
         ProposalBuilder {
             batch_bytes,
             check_command: |_, _| Ok(()),
+            known_commands: KnownCommands::default(),
             encodings: None,
             service_version: 1,
             log_capacity: LogCapacity::Open,
@@ -54,6 +57,10 @@ impl ProposalBuilder {
 
     pub(super) fn set_command_check(&mut self, check_command: CommandCheck) {
         self.check_command = check_command;
+    }
+
+    pub(super) fn set_known_commands(&mut self, commands: KnownCommands) {
+        self.known_commands = commands;
     }
 
     pub(super) fn set_accepted_encodings(&mut self, encodings: Option<AcceptedEncodings>) {
@@ -76,7 +83,11 @@ impl ProposalBuilder {
         if let Some(accepted) = self.encodings {
             accepted.check(command, self.service_version)?;
         }
-        if is_checked { Ok(()) } else { (self.check_command)(command, self.service_version) }
+        if is_checked {
+            return Ok(());
+        }
+        (self.check_command)(command, self.service_version)?;
+        self.known_commands.check(command, self.service_version)
     }
 
     fn check(&self, pending: &Pending) -> Result<(), Refused> {

@@ -12,6 +12,7 @@ use bytes::Bytes;
 use paxos_core::{ClusterId, Configurations, FrameworkVersion, RestoreError, Slot};
 
 use crate::config::start_error::StartError;
+use crate::database::error::reworded;
 use crate::database::{
     Database, DatabaseError, Opened, Opener, View, applied_position_of, head_of,
 };
@@ -257,7 +258,7 @@ impl DatabaseFolder {
     }
 
     pub(crate) fn failed_in(&self, place: &str, error: &io::Error) -> DatabaseError {
-        self.failed(io::Error::new(error.kind(), format!("in {place}: {error}")))
+        self.failed(reworded(error, format!("in {place}: {error}")))
     }
 
     /// The replica of a stored export. The last run may have imported it already, because a

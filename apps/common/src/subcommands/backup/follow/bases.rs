@@ -6,6 +6,7 @@ use std::thread;
 use std::time::Duration;
 
 use anyhow::Context;
+use paxos_actors::internal::{SnapshotDownload, Spool};
 use paxos_core::Slot;
 use paxos_core::internal::HistoryMark;
 use paxos_core::service::replica::LogCursor;
@@ -16,11 +17,10 @@ use tokio::sync::oneshot;
 use super::retention::{BaseAge, oldest_needed};
 use super::source::other_history;
 use crate::cli::options::Common;
-use crate::subcommands::backup::download::SnapshotDownload;
+use crate::cli::output::Output;
 use crate::subcommands::backup::files::CheckedBackup;
 use crate::subcommands::backup::folder::BackupFolder;
 use crate::subcommands::backup::moment::host_clock;
-use crate::subcommands::backup::spool::Spool;
 use crate::subcommands::backup::walk::LogWalk;
 
 /// Work on another thread.
@@ -39,6 +39,7 @@ pub(super) struct AcceptedBase {
 pub(super) struct BaseSource {
     pub(super) common: Common,
     pub(super) download: SnapshotDownload,
+    pub(super) output: Output,
     /// Where a base waits until the log has reached it.
     pub(super) file: PathBuf,
 }
@@ -47,13 +48,13 @@ impl BaseSource {
     /// Starts a download from the nodes that `client` knows: all those of the cluster file may have
     /// been replaced or moved. It gives the end of a base that covers the slots below `stored`.
     pub(super) fn start(&self, client: &Client, stored: Slot) -> io::Result<BaseJob<Slot>> {
-        let BaseSource { common, download, file } = self.clone();
+        let BaseSource { common, download, file, .. } = self.clone();
         let (from, addresses) = client.member_addresses();
         spawn(move || {
             let spool = || Spool::create(&file);
             let copied = common.with_client(async |client| {
                 add_member_addresses(client, from, &addresses);
-                download.run(client, &spool).await
+                Ok(download.run(client, &spool).await?)
             });
             // On a full disk, the log needs that space.
             let (manifest, copy) = copied.inspect_err(|_| drop(std::fs::remove_file(&file)))?;

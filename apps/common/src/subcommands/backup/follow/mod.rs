@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use clap::Args;
+use paxos_actors::internal::{SnapshotDownload, check_is_empty, claim_folder};
 use paxos_actors::log::Staging;
 use paxos_core::{ClusterId, Slot};
 use paxos_net::Client;
@@ -26,8 +27,6 @@ use self::monitor::LagMonitor;
 pub(super) use self::monitor::forget_stopped;
 use self::source::LogSource;
 use self::writer::FolderWriter;
-use super::download::SnapshotDownload;
-use super::files::{check_is_empty, claim_folder};
 use super::folder::{BackupFolder, FolderLabel, LABEL};
 use super::moment::host_clock;
 use crate::cli::exit::{Exit, Fault};
@@ -106,15 +105,15 @@ impl FollowOptions {
         path: &Path,
         common: &Common,
         download: SnapshotDownload,
+        output: &Output,
     ) -> anyhow::Result<Exit> {
         // A base can end the process again and again, for example by a lack of memory.
         let has_died_in_base = path.join(format!("{}backup/base", Staging::PREFIX)).exists();
         let (staging, folder) = claim(path, download.cluster)?;
         let file = staging.path().join("base");
-        let bases = BaseSource { common: common.clone(), download, file };
+        let bases = BaseSource { common: common.clone(), download, output: output.clone(), file };
         let monitor = LagMonitor::new(&folder)?;
         monitor.failed_bases.set((has_died_in_base && !folder.bases.is_empty()).into());
-        let output = &bases.download.output;
         output.message(format_args!("the nodes know this backup as {}", monitor.backup));
         let ended = common.with_client(async |client| {
             let signals = Signals::catch()?;
@@ -143,7 +142,7 @@ impl FollowOptions {
         bases: &'a BaseSource,
         monitor: &'a LagMonitor,
     ) -> anyhow::Result<Follower<'a>> {
-        let output = &bases.download.output;
+        let output = &bases.output;
         let is_new = folder.bases.is_empty() && folder.logs.is_empty();
         if is_new {
             let end = bases.start(client, Slot::FIRST)?.await??;

@@ -2,7 +2,6 @@
 
 use std::time::{Duration, SystemTime};
 
-use actix_web::http::StatusCode;
 use paxos_core::RoleKind;
 use paxos_net::client::LocalNode;
 use paxos_net::pki::Validity;
@@ -17,6 +16,7 @@ use super::metric_page::MetricPage;
 use crate::log::DiskSpace;
 use crate::runtime::gauges::Histograms;
 use crate::runtime::router::SharedRouter;
+use crate::runtime::stuck_call::StuckCall;
 
 /// The upper limits of the buckets of all histograms, in seconds.
 const BUCKETS: [f64; 16] = [
@@ -48,8 +48,8 @@ impl Metrics {
     }
 
     /// Counts an answer of the HTTP server.
-    pub(super) fn count_response(&self, status: StatusCode) {
-        self.responses.with_label_values(&[status.as_str()]).inc();
+    pub(super) fn count_response(&self, status: &str) {
+        self.responses.with_label_values(&[status]).inc();
     }
 
     /// All figures as text.
@@ -57,6 +57,9 @@ impl Metrics {
         let mut page = MetricPage::default();
         describe_findings(&mut page, &HealthFinding::of_node(report, details));
         describe_drops(&mut page, details);
+        if let Some(call) = self.router.upkeep.stuck_call() {
+            describe_stuck_call(&mut page, &call);
+        }
         self.describe_cluster(&mut page, report);
         self.describe_log(&mut page, report);
         self.describe_keys(&mut page);
@@ -192,6 +195,18 @@ fn describe_drops(page: &mut MetricPage, details: &NodeDetails) {
         ];
         page.info("paxos_dropped_command_info", &labels);
     }
+}
+
+/// Prometheus treats an empty label as a missing one.
+fn describe_stuck_call(page: &mut MetricPage, call: &StuckCall) {
+    let labels = [
+        ("symptom", call.symptom.to_string()),
+        ("slot", call.slot.map(|slot| slot.0.to_string()).unwrap_or_default()),
+        ("hook", call.hook.clone().unwrap_or_default()),
+        ("index", call.index.map(|index| index.to_string()).unwrap_or_default()),
+        ("remedy", call.remedy().to_owned()),
+    ];
+    page.info("paxos_stuck_call_info", &labels);
 }
 
 fn histogram(name: &str) -> Histogram {

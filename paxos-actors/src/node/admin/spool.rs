@@ -11,26 +11,28 @@ use tempfile::{SpooledTempFile, spooled_tempfile, spooled_tempfile_in};
 const IN_MEMORY_MAX: usize = 64 << 20;
 
 /// A snapshot file that is being copied.
-pub(super) enum Spool {
+pub enum Spool {
     /// The file of a backup in a folder.
     Stored(File),
+    /// In memory, or in a file without a name.
     Unnamed(SpooledTempFile),
 }
 
-pub(super) trait SpoolFile: Read + Write + Seek {}
+/// The content of a [`Spool`].
+pub trait SpoolFile: Read + Write + Seek {}
 
 impl<F: Read + Write + Seek> SpoolFile for F {}
 
 impl Spool {
     /// An empty file that only its owner can read. It replaces an earlier one.
-    pub(super) fn create(path: &Path) -> io::Result<Self> {
+    pub fn create(path: &Path) -> io::Result<Self> {
         let mut options = File::options();
         options.read(true).write(true).create(true).truncate(true).mode(0o600);
         options.open(path).map(Self::Stored)
     }
 
     /// In a folder, or else in `$TMPDIR`.
-    pub(super) fn unnamed(folder: Option<&Path>) -> Self {
+    pub fn unnamed(folder: Option<&Path>) -> Self {
         Self::Unnamed(match folder {
             Some(folder) => spooled_tempfile_in(IN_MEMORY_MAX, folder),
             None => spooled_tempfile(IN_MEMORY_MAX),
@@ -38,7 +40,7 @@ impl Spool {
     }
 
     /// The file, from its beginning.
-    pub(super) fn rewound(&mut self) -> io::Result<&mut dyn SpoolFile> {
+    pub fn rewound(&mut self) -> io::Result<&mut dyn SpoolFile> {
         let file: &mut dyn SpoolFile = match self {
             Self::Stored(file) => file,
             Self::Unnamed(file) => file,
@@ -46,14 +48,16 @@ impl Spool {
         file.rewind().map(|()| file)
     }
 
-    pub(super) fn sync(&self) -> io::Result<()> {
+    /// Makes a stored file durable.
+    pub fn sync(&self) -> io::Result<()> {
         match self {
             Self::Stored(file) => file.sync_all(),
             Self::Unnamed(_) => Ok(()),
         }
     }
 
-    pub(super) fn bytes(&mut self) -> io::Result<u64> {
+    /// Its size.
+    pub fn bytes(&mut self) -> io::Result<u64> {
         self.rewound()?.seek(SeekFrom::End(0))
     }
 }

@@ -2,7 +2,7 @@
 
 use prometheus::Opts;
 
-const HELP: [(&str, &str); 46] = [
+const HELP: [(&str, &str); 47] = [
     ("paxos_finding", "1 while the node has a finding with this symptom."),
     ("paxos_leader", "The id of the leader; 0 if the node knows none."),
     ("paxos_is_leader", "1 if this node leads."),
@@ -46,6 +46,7 @@ const HELP: [(&str, &str); 46] = [
     ("paxos_dropped_commands_total", "Commands that the cluster has ever dropped."),
     ("paxos_dropped_command_info", "1 for each of the last 64 dropped commands."),
     ("paxos_awaits_verdict", "1 while the replica waits to learn whether a command is dropped."),
+    ("paxos_stuck_call_info", "1 while a hook keeps failing, or a call does not return."),
     ("paxos_idempotency_keys", "Stored idempotency keys."),
     ("paxos_idempotency_key_bytes", "The memory of these keys and their replies."),
     ("paxos_idempotency_key_share_ratio", "How much of its share the largest identity uses."),

@@ -1,0 +1,88 @@
+//! The HTTP interface: jobs, probes and metrics on one port.
+
+use axum::extract::{Path, State};
+use axum::http::{HeaderMap, StatusCode};
+use axum::routing::{get, post};
+use axum::{Json, Router};
+use paxos_actors::node::{HealthFinding, Severity};
+use paxos_actors::service::IdempotencyKey;
+use paxos_actors::{ClientError, NodeOf};
+use serde_json::{Value, json};
+
+use crate::queue::{Command, Job, Queue};
+
+type Node = State<NodeOf<Queue>>;
+type Answer<T> = Result<Json<T>, (StatusCode, Json<Value>)>;
+type Probe<T> = Result<T, (StatusCode, String)>;
+
+pub fn of(node: NodeOf<Queue>) -> Router {
+    Router::new()
+        .route("/jobs", get(list).post(add))
+        .route("/jobs/at/{due}", post(add_at))
+        .route("/readyz", get(readiness))
+        .route("/livez", get(liveness))
+        .route("/metrics", get(metrics))
+        .with_state(node)
+}
+
+async fn add(State(node): Node, headers: HeaderMap, text: String) -> Answer<Option<Job>> {
+    execute(&node, &headers, &Command::Add(text)).await
+}
+
+async fn add_at(
+    State(node): Node,
+    Path(due): Path<u64>,
+    headers: HeaderMap,
+    text: String,
+) -> Answer<Option<Job>> {
+    execute(&node, &headers, &Command::AddAt { text, due }).await
+}
+
+/// A request with a key can be repeated at any node, and adds its job once. All callers share the
+/// keys here. With logins, call `with_identity` on the client, which gives each user their own.
+async fn execute(
+    node: &NodeOf<Queue>,
+    headers: &HeaderMap,
+    command: &Command,
+) -> Answer<Option<Job>> {
+    let reply = match headers.get("idempotency-key") {
+        Some(key) => {
+            let key = key.as_bytes().escape_ascii().to_string();
+            let key = IdempotencyKey::new(&key, json!(command).to_string().as_bytes());
+            node.client().execute_once(key, command).await
+        }
+        None => node.client().execute(command).await,
+    };
+    reply.map(Json).map_err(failed)
+}
+
+async fn list(State(node): Node) -> Answer<Queue> {
+    node.client().query(&()).await.map(Json).map_err(failed)
+}
+
+async fn readiness(State(node): Node) -> Probe<()> {
+    node.readiness().await.map_err(unavailable)
+}
+
+/// Only a new process helps a node that is stuck.
+async fn liveness(State(node): Node) -> Probe<()> {
+    match node.readiness().await {
+        Err(finding) if finding.severity == Severity::Stuck => Err(unavailable(finding)),
+        _ => Ok(()),
+    }
+}
+
+async fn metrics(State(node): Node) -> Probe<String> {
+    node.metrics().await.map_err(unavailable)
+}
+
+fn failed(error: ClientError) -> (StatusCode, Json<Value>) {
+    let status = StatusCode::from_u16(error.http_status());
+    let body =
+        json!({ "error": error.to_string(), "may_have_run": !error.certainly_not_applied() });
+    (status.unwrap_or(StatusCode::INTERNAL_SERVER_ERROR), Json(body))
+}
+
+fn unavailable(finding: HealthFinding) -> (StatusCode, String) {
+    (StatusCode::SERVICE_UNAVAILABLE, finding.to_string())
+}

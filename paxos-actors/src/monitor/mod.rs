@@ -1,0 +1,78 @@
+//! The probes and the metrics of one run of a node, for its HTTP server and for its handle.
+
+#[cfg(feature = "metrics")]
+mod metric_help;
+#[cfg(feature = "metrics")]
+mod metric_page;
+#[cfg(feature = "metrics")]
+mod metrics;
+
+use std::time::Duration;
+
+use paxos_net::client::LocalNode;
+use paxos_net::protocol::NodeReport;
+use paxos_net::{Client, HealthFinding, NodeDetails, Severity, Symptom};
+use tokio::time::timeout;
+
+#[cfg(feature = "metrics")]
+use self::metrics::Metrics;
+use crate::runtime::health;
+use crate::runtime::router::SharedRouter;
+
+/// Time limit for the answer of the node to a health check.
+pub(crate) const HEALTH_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Reads the health of a node in its own process.
+pub(crate) struct NodeMonitor {
+    router: SharedRouter,
+    client: Client,
+    #[cfg(feature = "metrics")]
+    metrics: Metrics,
+}
+
+impl NodeMonitor {
+    #[cfg_attr(not(feature = "metrics"), allow(unused_variables, reason = "only metrics count"))]
+    pub(crate) fn new(router: SharedRouter, client: Client, endpoint: LocalNode) -> Self {
+        NodeMonitor {
+            #[cfg(feature = "metrics")]
+            metrics: Metrics::new(router.clone(), endpoint),
+            router,
+            client,
+        }
+    }
+
+    /// Fails if the node does not answer, or has a finding of at least this severity. The text is
+    /// fit for any caller.
+    pub(crate) async fn probe(&self, severity: Severity) -> Result<(), HealthFinding> {
+        let (report, details) = self.ask("").await?;
+        let mut findings = HealthFinding::of_node(&report, &details);
+        findings.retain(|finding| finding.severity >= severity);
+        // No other remedy lets such a node serve.
+        let stuck = findings.iter().position(HealthFinding::is_stuck_service);
+        findings.into_iter().nth(stuck.unwrap_or(0)).map_or(Ok(()), Err)
+    }
+
+    /// The figures that this identity may read, in the text format of Prometheus.
+    #[cfg(feature = "metrics")]
+    pub(crate) async fn metrics_for(&self, identity: &str) -> Result<String, HealthFinding> {
+        let (report, details) = self.ask(identity).await?;
+        Ok(self.metrics.render(&report, &details))
+    }
+
+    /// Counts an answer of the HTTP server.
+    #[cfg(feature = "http")]
+    pub(crate) fn count_response(&self, status: &str) {
+        self.metrics.count_response(status);
+    }
+
+    /// What this identity may know about the node.
+    async fn ask(&self, identity: &str) -> Result<(NodeReport, NodeDetails), HealthFinding> {
+        let me = self.router.me;
+        let Ok(Ok(report)) = timeout(HEALTH_TIMEOUT, self.client.status(me)).await else {
+            return Err(HealthFinding::new(Symptom::Down, Some(me), "the node does not answer"));
+        };
+        let mut details = health::details(&self.router, report.service_version);
+        health::restrict_to(identity, &mut details);
+        Ok((report, details))
+    }
+}
