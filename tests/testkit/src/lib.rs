@@ -37,6 +37,7 @@
 
 mod check;
 mod cluster;
+mod command_forms;
 mod driver;
 mod finding;
 mod hooks;
@@ -45,6 +46,7 @@ mod json;
 mod local;
 mod panics;
 mod recording;
+mod samples;
 mod values;
 
 pub use check::{ServiceCheck, check};

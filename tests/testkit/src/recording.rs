@@ -6,11 +6,13 @@ use std::path::Path;
 
 use bytes::Bytes;
 use paxos_actors::LoggedCommand;
+use paxos_core::internal::adds_to_snapshot;
 use paxos_core::service::batch::Commands;
 use paxos_core::{Outcome, Replica, StateMachine, Value, payload};
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 
+use crate::command_forms::{CommandForms, check_defaults, check_new_forms, forms_of};
 use crate::driver::empty_replica;
 use crate::finding::{Finding, FindingKind, expect};
 use crate::json::{contrast, json_of, json_of_state, shown};
@@ -30,6 +32,9 @@ enum Line {
         format: u32,
         service: String,
         version: u32,
+        /// Empty before release 0.5.0.
+        #[serde(default)]
+        forms: CommandForms,
     },
     /// `commands` is for people and reports.
     Slot {
@@ -56,6 +61,11 @@ struct RecordedReply {
 /// The commands run in the recorded [version](paxos_core::Context::version), as they do while a
 /// cluster is upgraded.
 ///
+/// The recorded program must also be able to read what `S` writes meanwhile: new fields need an
+/// empty default, and commands with a new variant or a filled new field need
+/// [`introduced_in`](StateMachine::introduced_in). The check of `introduced_in` needs a recording
+/// of release 0.5.0 or later, and does not see into tagged or untagged enums.
+///
 /// # Panics
 /// With the first difference, or if the file cannot be read.
 #[track_caller]
@@ -76,14 +86,17 @@ pub fn try_compatible<S: StateMachine>(path: impl AsRef<Path>) -> Result<(), Fin
         lines.iter().try_for_each(|line| match line {
             Line::Slot { commands, replies, value } => {
                 last_commands = commands.iter().map(shown).collect();
-                check_slot(&mut replica, value, replies)
+                check_slot(&mut replica, value, replies)?;
+                check_commands::<S>(value, commands).map_err(incompatible)
             }
             Line::Snapshot(bytes) => {
                 last_commands.clear();
                 check_snapshot(&mut replica, bytes)
             }
             Line::Start { .. } | Line::End => Ok(()),
-        })
+        })?;
+        let Some(Line::Start { version, forms, .. }) = lines.first() else { return Ok(()) };
+        check_new_forms::<S>(forms, *version).map_err(incompatible)
     });
     checked.map_err(|finding| Finding {
         problem: format!("{}: {}", path.display(), finding.problem),
@@ -98,8 +111,9 @@ pub(crate) fn write<'a, S: StateMachine>(
     values: impl Iterator<Item = &'a Value>,
 ) -> io::Result<()> {
     let mut replica = empty_replica::<S>(S::VERSION);
+    let forms = forms_of::<S>();
     let mut lines =
-        vec![Line::Start { format: FORMAT, service: S::NAME.into(), version: S::VERSION }];
+        vec![Line::Start { format: FORMAT, service: S::NAME.into(), version: S::VERSION, forms }];
     for (count, value) in (1..).zip(values) {
         let applied = replica.apply(replica.next(), value).map_err(io::Error::other)?;
         let recorded = |bytes: &Bytes| {
@@ -107,9 +121,7 @@ pub(crate) fn write<'a, S: StateMachine>(
             Ok(RecordedReply { json: json_of(&reply), bytes: bytes.clone() })
         };
         let replies = replies_in(&applied.outcomes).map(recorded).collect::<io::Result<_>>()?;
-        let commands =
-            LoggedCommand::all_in::<S>(value).into_iter().filter_map(|logged| logged.command);
-        lines.push(Line::Slot { commands: commands.collect(), replies, value: value.clone() });
+        lines.push(Line::Slot { commands: commands_in::<S>(value), replies, value: value.clone() });
         if count % SNAPSHOT_INTERVAL == 0 {
             lines.push(Line::Snapshot(replica.snapshot()));
         }
@@ -180,6 +192,19 @@ fn check_slot<S: StateMachine>(
     Ok(())
 }
 
+fn commands_in<S: StateMachine>(value: &Value) -> Vec<Json> {
+    LoggedCommand::all_in::<S>(value).into_iter().filter_map(|logged| logged.command).collect()
+}
+
+fn check_commands<S: StateMachine>(value: &Value, recorded: &[Json]) -> Result<(), String> {
+    // Names may change in the compact encoding, and fields cannot be added.
+    if S::ENCODING.is_compact() {
+        return Ok(());
+    }
+    let now = commands_in::<S>(value);
+    recorded.iter().zip(&now).try_for_each(|(recorded, now)| check_defaults(recorded, now))
+}
+
 fn check_snapshot<S: StateMachine>(replica: &mut Replica<S>, bytes: &[u8]) -> Result<(), Finding> {
     let mut restored = Replica::<S>::restore_verified(bytes).map_err(|error| {
         incompatible(format!("a recorded snapshot cannot be read: {}", error.0))
@@ -187,6 +212,9 @@ fn check_snapshot<S: StateMachine>(replica: &mut Replica<S>, bytes: &[u8]) -> Re
     let old = restored.machine();
     let new = replica.machine();
     if hash(old)? == hash(new)? || old.snapshot(S::VERSION) == new.snapshot(S::VERSION) {
+        if adds_to_snapshot(replica, bytes) {
+            return Err(incompatible(FILLED_FIELD.to_owned()));
+        }
         return Ok(());
     }
     let values =
@@ -194,6 +222,10 @@ fn check_snapshot<S: StateMachine>(replica: &mut Replica<S>, bytes: &[u8]) -> Re
     let problem = "the recorded commands give another state than the recorded snapshot.";
     Err(incompatible(format!("{problem}{values}\n{NEW_VERSION}")))
 }
+
+const FILLED_FIELD: &str = "a new field of the state is not empty in the recorded version. Old \
+    nodes could not read the snapshots of new ones, and no node could go back. Give it an empty \
+    default such as `None` and fill it in `on_upgrade`, or write the old form in `snapshot`.";
 
 const NEW_VERSION: &str = "Old and new nodes would differ during an upgrade. Raise `VERSION`, and \
     keep the old behaviour while `context.version` is lower.";

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::marker::PhantomData;
+use std::num::NonZeroU32;
 use std::path::{Path, PathBuf};
 
 use paxos_actors::{Context, Encoding, StateMachine};
@@ -109,7 +111,7 @@ fn a_missing_or_damaged_file_never_passes() {
 
 /// A service with a constant reply.
 #[derive(Default, Serialize, Deserialize)]
-struct Constant<R>(#[serde(skip)] std::marker::PhantomData<R>);
+struct Constant<R>(#[serde(skip)] PhantomData<R>);
 
 impl<R: Serialize + DeserializeOwned + Default + Send + 'static> StateMachine for Constant<R> {
     const ENCODING: Encoding = Encoding::SelfDescribing;
@@ -143,4 +145,158 @@ fn a_reply_may_gain_a_field_but_a_map_no_entry() {
     compatible::<Constant<Long>>(&path);
     let as_map = try_compatible::<Constant<BTreeMap<String, u64>>>(&path);
     assert_finds(as_map, FindingKind::Incompatible, &["another reply"]);
+}
+
+/// A service with this state that ignores its commands.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(transparent)]
+struct Typed<State, C, const VERSION: u32, const IS_COMPACT: bool = false> {
+    state: State,
+    #[serde(skip)]
+    commands: PhantomData<fn(C)>,
+}
+
+trait Declared: Serialize + DeserializeOwned + Send + 'static {
+    fn version(&self) -> u32 {
+        1
+    }
+}
+
+impl<State, C, const VERSION: u32, const IS_COMPACT: bool> StateMachine
+    for Typed<State, C, VERSION, IS_COMPACT>
+where
+    State: Serialize + DeserializeOwned + Default + Send + 'static,
+    C: Declared + Default,
+{
+    const NAME: &'static str = "typed";
+    const VERSION: u32 = VERSION;
+    const ENCODING: Encoding =
+        if IS_COMPACT { Encoding::Compact } else { Encoding::SelfDescribing };
+    type Command = C;
+    type Reply = ();
+    type Query = ();
+    type Answer = ();
+
+    fn introduced_in(command: &C) -> u32 {
+        command.version()
+    }
+
+    fn apply(&mut self, _: &mut Context<'_>, _: C) {}
+
+    fn query(&self, (): ()) {}
+}
+
+#[derive(Default, Serialize, Deserialize)]
+struct Mail<P> {
+    to: String,
+    parts: Vec<P>,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+enum Part {
+    #[default]
+    Blank,
+    Text(String),
+    Forwarded(Box<Mail<Part>>),
+}
+
+/// It has a new variant, and `introduced_in` looks for it in this many levels of mails.
+#[derive(Default, Serialize, Deserialize)]
+enum NewPart<const LEVELS: u32> {
+    #[default]
+    Blank,
+    #[serde(alias = "Words")]
+    Text(String),
+    Forwarded(Box<Mail<NewPart<LEVELS>>>),
+    Image(NonZeroU32),
+}
+
+impl Declared for Mail<Part> {}
+
+impl<const LEVELS: u32> Declared for Mail<NewPart<LEVELS>> {
+    fn version(&self) -> u32 {
+        fn has_image<const L: u32>(mail: &Mail<NewPart<L>>, levels: u32) -> bool {
+            let is_new = |part: &NewPart<L>| match part {
+                NewPart::Forwarded(inner) => has_image(inner, levels - 1),
+                part => matches!(part, NewPart::Image(_)),
+            };
+            levels > 0 && mail.parts.iter().any(is_new)
+        }
+        1 + u32::from(has_image(self, LEVELS))
+    }
+}
+
+#[derive(Default, Serialize, Deserialize)]
+struct Count {
+    count: u64,
+}
+
+fn recorded<const IS_COMPACT: bool>() -> (tempfile::TempDir, PathBuf) {
+    let home = tempfile::tempdir().unwrap();
+    let path = home.path().join("v1.recorded");
+    check::<Typed<Count, Mail<Part>, 1, IS_COMPACT>>()
+        .commands(|_, _| Mail::default())
+        .record(&path);
+    (home, path)
+}
+
+fn needs_each_nested_variant_declared<const IS_COMPACT: bool>() {
+    type New<const LEVELS: u32, const C: bool> = Typed<Count, Mail<NewPart<LEVELS>>, 2, C>;
+    let (_home, path) = recorded::<IS_COMPACT>();
+    let forgotten = try_compatible::<New<0, IS_COMPACT>>(&path);
+    assert_finds(forgotten, FindingKind::Incompatible, &["Image", "`introduced_in`"]);
+    let half = try_compatible::<New<1, IS_COMPACT>>(&path);
+    assert_finds(half, FindingKind::Incompatible, &["Forwarded", "Image"]);
+    compatible::<New<9, IS_COMPACT>>(&path);
+}
+
+#[test]
+fn a_nested_variant_needs_introduced_in() {
+    needs_each_nested_variant_declared::<false>();
+    needs_each_nested_variant_declared::<true>();
+}
+
+fn number<const VALUE: u32>() -> u32 {
+    VALUE
+}
+
+#[test]
+fn a_new_field_of_a_command_needs_an_empty_default_and_introduced_in() {
+    #[derive(Default, Serialize, Deserialize)]
+    struct Urgent<const DEFAULT: u32, const IS_DECLARED: bool> {
+        to: String,
+        parts: Vec<Part>,
+        #[serde(default = "number::<DEFAULT>")]
+        priority: u32,
+    }
+    impl<const DEFAULT: u32, const IS_DECLARED: bool> Declared for Urgent<DEFAULT, IS_DECLARED> {
+        fn version(&self) -> u32 {
+            1 + u32::from(IS_DECLARED && self.priority != DEFAULT)
+        }
+    }
+    let (_home, path) = recorded::<false>();
+    compatible::<Typed<Count, Urgent<0, true>, 2>>(&path);
+    let forgotten = try_compatible::<Typed<Count, Urgent<0, false>, 2>>(&path);
+    assert_finds(forgotten, FindingKind::Incompatible, &[r#""priority":1"#, "`introduced_in`"]);
+    let filled = try_compatible::<Typed<Count, Urgent<5, true>, 2>>(&path);
+    assert_finds(filled, FindingKind::Incompatible, &[".priority", "not empty"]);
+}
+
+#[test]
+fn a_new_field_of_the_state_needs_an_empty_default() {
+    #[derive(Serialize, Deserialize)]
+    struct Limited<const DEFAULT: u32> {
+        count: u64,
+        #[serde(default = "number::<DEFAULT>")]
+        limit: u32,
+    }
+    impl<const DEFAULT: u32> Default for Limited<DEFAULT> {
+        fn default() -> Self {
+            Limited { count: 0, limit: DEFAULT }
+        }
+    }
+    let (_home, path) = recorded::<false>();
+    compatible::<Typed<Limited<0>, Mail<Part>, 2>>(&path);
+    let filled = try_compatible::<Typed<Limited<5>, Mail<Part>, 2>>(&path);
+    assert_finds(filled, FindingKind::Incompatible, &["field of the state is not empty"]);
 }
