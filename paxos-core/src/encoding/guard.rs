@@ -52,8 +52,12 @@ pub(super) struct DecodeGuard<'a, 'de> {
 pub(super) struct Seen<'de> {
     /// The number of numbers and strings that are not zero or empty, without the keys of maps.
     pub(super) content: u64,
+    /// The number of sequences and maps with entries. A struct is a map.
+    pub(super) collections: u64,
     pub(super) ignored: Ignored<'de>,
     pub(super) ignored_with_content: Ignored<'de>,
+    /// Also those with entries that are all empty, such as `{"ada": 0}`.
+    pub(super) ignored_with_entries: Ignored<'de>,
     /// A part was read without its type. serde may have ignored fields of it later.
     pub(super) has_buffered: bool,
 }
@@ -97,6 +101,12 @@ impl<'a, 'de> DecodeGuard<'a, 'de> {
     #[inline]
     fn count(&self, has_content: bool) {
         self.seen.update(|seen| Seen { content: seen.content + u64::from(has_content), ..seen });
+    }
+
+    #[inline]
+    fn count_collection(&self, length: Option<usize>) {
+        let added = u64::from(length != Some(0));
+        self.seen.update(|seen| Seen { collections: seen.collections + added, ..seen });
     }
 
     fn descend<T, E: Error>(
@@ -197,11 +207,16 @@ impl<'de, D: Deserializer<'de>> Deserializer<'de> for Guarded<'_, '_, 'de, D> {
         let before = self.guard.seen();
         let value =
             self.inner.deserialize_ignored_any(self.guard.around(visitor)).map_err(NotedError)?;
-        let mut seen = Seen { content: self.guard.seen().content, ..before };
+        let Seen { content, collections, .. } = self.guard.seen();
+        let mut seen = Seen { content, collections, ..before };
         seen.ignored = Ignored { count: seen.ignored.count + 1, last };
         if seen.content > before.content {
             seen.ignored_with_content =
                 Ignored { count: seen.ignored_with_content.count + 1, last };
+        }
+        if content > before.content || collections > before.collections {
+            seen.ignored_with_entries =
+                Ignored { count: seen.ignored_with_entries.count + 1, last };
         }
         self.guard.seen.set(seen);
         Ok(value)
@@ -224,8 +239,9 @@ macro_rules! leaves {
 
 /// Methods for values that add a level of nesting.
 macro_rules! levels {
-    ($($method:ident($access:ident))*) => {$(
+    ($($method:ident($access:ident $(, $length:ident)?))*) => {$(
         fn $method<A: $access<'de>>(self, parts: A) -> Result<V::Value, A::Error> {
+            $(self.guard.count_collection(parts.$length());)?
             let visit = || self.inner.$method(self.guard.around(parts));
             self.guard.descend(1, visit).map_err(NotedError::into_inner)
         }
@@ -262,7 +278,8 @@ impl<'de, V: Visitor<'de>> Visitor<'de> for Guarded<'_, '_, 'de, V> {
     }
 
     levels! {
-        visit_some(Deserializer) visit_seq(SeqAccess) visit_map(MapAccess) visit_enum(EnumAccess)
+        visit_some(Deserializer) visit_enum(EnumAccess)
+        visit_seq(SeqAccess, size_hint) visit_map(MapAccess, size_hint)
     }
 
     nils! { visit_none visit_unit }

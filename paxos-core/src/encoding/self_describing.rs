@@ -73,22 +73,24 @@ pub(crate) fn decode_all<T: Serialize + DeserializeOwned>(
     Ok(value)
 }
 
-/// Decodes a state that a later program may have written in the version of this one. As in a
-/// command, a field that `T` lacks must be empty.
+/// Decodes a state that a later program may have written in the version of this one. A field that
+/// `T` lacks must be empty. Unlike in a command, it must have no entry: a key alone can be data.
 pub(crate) fn decode_with_empty_fields<T: Serialize + DeserializeOwned>(
     bytes: &[u8],
 ) -> Result<T, EncodingError> {
     let (value, seen) = decode(bytes, DECODED_DEPTH_MAX)?;
-    check_ignored(&value, seen, |seen| seen.ignored_with_content)?;
+    check_ignored(&value, seen, |seen| seen.ignored_with_entries)?;
     Ok(value)
 }
 
-/// Whether `later` has more numbers and strings that are not zero or empty. False unless both are
-/// values in this encoding.
+/// Whether `later` has more numbers, strings or collections that are not zero or empty. False
+/// unless both are values in this encoding.
 pub(crate) fn has_more_content(later: &[u8], earlier: &[u8]) -> bool {
     let content = |bytes: &[u8]| {
         let is_own = Encoding::of(bytes) == Encoding::SelfDescribing;
-        Some(is_own.then(|| decode::<IgnoredAny>(bytes, DECODED_DEPTH_MAX).ok())??.1.content)
+        let (_, seen) = is_own.then(|| decode::<IgnoredAny>(bytes, DECODED_DEPTH_MAX).ok())??;
+        // The state itself may have had no field.
+        Some(seen.content + seen.collections.max(1))
     };
     content(later).zip(content(earlier)).is_some_and(|(later, earlier)| later > earlier)
 }

@@ -192,3 +192,21 @@ fn no_conversion_of_a_service_receives_an_invented_value() {
     let new = TypeLayout::of::<(i64, Key, u64)>();
     assert!(old.conflict(&new, "State", FieldCounts::Fixed).is_some());
 }
+
+#[test]
+fn an_unknown_field_of_a_state_is_ignored_only_without_entries() {
+    #[derive(Debug, Serialize, Deserialize)]
+    struct Earlier {
+        count: u64,
+    }
+    let encoded = |value: Value| Encoding::SelfDescribing.encode(&value).unwrap();
+    let earlier = encoded(json!({ "count": 1 }));
+    let empty = [json!(null), json!(0), json!(false), json!(""), json!([]), json!({})];
+    let filled = [json!(1), json!("a"), json!([0]), json!({ "ada": 0 }), json!({ "hall": [] })];
+    for new in empty.iter().chain(&filled) {
+        let later = encoded(json!({ "count": 1, "new": new }));
+        let decoded = self_describing::decode_with_empty_fields::<Earlier>(&later);
+        assert_eq!(decoded.is_err(), filled.contains(new), "{new}: {decoded:?}");
+        assert_eq!(self_describing::has_more_content(&later, &earlier), decoded.is_err(), "{new}");
+    }
+}

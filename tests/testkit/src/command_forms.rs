@@ -61,7 +61,18 @@ fn forms_in<S: StateMachine>(sample: &Sample<S::Command>) -> CommandForms {
     if S::ENCODING.is_compact() {
         return [format!("{:?}", sample.variant)].into();
     }
-    filled_paths(&json_of(&sample.value))
+    let value = json_of(&sample.value);
+    // A variant such as `Reset {}` has no filled path.
+    let variants = sample.names.iter().filter(|name| has_key(&value, name));
+    variants.map(|name| format!(":{name}")).chain(filled_paths(&value)).collect()
+}
+
+fn has_key(value: &Json, name: &str) -> bool {
+    match value {
+        Json::Object(fields) => fields.iter().any(|(key, part)| key == name || has_key(part, name)),
+        Json::Array(parts) => parts.iter().any(|part| has_key(part, name)),
+        _ => false,
+    }
 }
 
 /// The paths to all that is not empty. A text ends its path, because it may name a variant.

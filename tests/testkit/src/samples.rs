@@ -27,23 +27,29 @@ type SampleError = de::value::Error;
 pub(crate) struct Sample<T> {
     /// The positions on the route, up to its last variant.
     pub(crate) variant: Vec<usize>,
+    /// The names in the enum of that variant.
+    pub(crate) names: Names,
     pub(crate) value: T,
 }
 
 /// The samples of `T`. A recursive type occurs up to `levels` times on a route.
 pub(crate) fn samples<T: DeserializeOwned>(levels: usize) -> Vec<Sample<T>> {
     let mut samples = Vec::new();
-    // A route, the length of its part up to the last variant, and the types on it.
-    let mut pending = vec![(Vec::new(), 0, Vec::new())];
+    // A route, its length up to the last variant with the names in that enum, and the types on it.
+    let mut pending = vec![(Vec::new(), (0, Names::default()), Vec::new())];
     for _ in 0..ROUTES_MAX {
         let Some((route, variant, mut types)) = pending.pop() else { return samples };
         let (Some(end), value) = follow::<T>(&route) else { continue };
         if end.parts == 0 {
-            let variant = route[..variant].to_vec();
-            samples.extend(value.map(|value| Sample { variant, value }));
+            let (length, names) = variant;
+            samples.extend(value.map(|value| Sample {
+                variant: route[..length].to_vec(),
+                names,
+                value,
+            }));
         } else if types.iter().filter(|outer| Some(**outer) == end.name).count() < levels {
             types.extend(end.name);
-            let variant = if end.is_enum { route.len() + 1 } else { variant };
+            let variant = end.variants.map_or(variant, |names| (route.len() + 1, names));
             let deeper = |part| ([route.as_slice(), &[part]].concat(), variant, types.clone());
             pending.extend((0..end.parts).rev().map(deeper));
         }
@@ -66,7 +72,8 @@ fn follow<T: DeserializeOwned>(route: &[usize]) -> (Option<RouteEnd>, Option<T>)
 struct RouteEnd {
     /// Aliases count too. A route to a part that does not exist has no end.
     parts: usize,
-    is_enum: bool,
+    /// Only for an enum.
+    variants: Option<Names>,
     /// Only for a struct or an enum.
     name: Option<Name>,
 }
@@ -112,7 +119,7 @@ impl<'a> Sampler<'a> {
     }
 
     fn fields(self, length: usize, name: Option<Name>) -> Result<SampledParts<'a>, SampleError> {
-        self.reach(RouteEnd { parts: length, is_enum: false, name })?;
+        self.reach(RouteEnd { parts: length, variants: None, name })?;
         Ok(SampledParts { of: self, next: 0, length })
     }
 
@@ -218,7 +225,7 @@ impl<'de> Deserializer<'de> for Sampler<'_> {
         visitor: V,
     ) -> Result<V::Value, SampleError> {
         let name = Some(type_name::<V::Value>());
-        self.reach(RouteEnd { parts: variants.len(), is_enum: true, name })?;
+        self.reach(RouteEnd { parts: variants.len(), variants: Some(variants), name })?;
         visitor.visit_enum(self)
     }
 

@@ -256,6 +256,21 @@ fn a_nested_variant_needs_introduced_in() {
     needs_each_nested_variant_declared::<true>();
 }
 
+#[test]
+fn a_nested_variant_without_content_needs_introduced_in() {
+    #[derive(Default, Serialize, Deserialize)]
+    enum WithReset {
+        #[default]
+        Blank,
+        Text(String),
+        Reset {},
+    }
+    impl Declared for Mail<WithReset> {}
+    let (_home, path) = recorded::<false>();
+    let forgotten = try_compatible::<Typed<Count, Mail<WithReset>, 2>>(&path);
+    assert_finds(forgotten, FindingKind::Incompatible, &["Reset", "`introduced_in`"]);
+}
+
 fn number<const VALUE: u32>() -> u32 {
     VALUE
 }
