@@ -59,13 +59,20 @@ pub enum Command {
     },
 }
 
+/// A query with this gets only a part of the queue.
+#[derive(Serialize, Deserialize)]
+pub enum Part {
+    /// The running job, and the waiting one that is due first.
+    Next,
+}
+
 impl StateMachine for Queue {
     const NAME: &'static str = "queue";
     const ENCODING: Encoding = Encoding::SelfDescribing;
     const VERSION: u32 = 2;
     type Command = Command;
     type Reply = Option<Job>;
-    type Query = ();
+    type Query = Option<Part>;
     type Answer = Queue;
 
     fn introduced_in(command: &Command) -> u32 {
@@ -104,8 +111,10 @@ impl StateMachine for Queue {
         }
     }
 
-    fn query(&self, (): ()) -> Queue {
-        self.clone()
+    fn query(&self, part: Option<Part>) -> Queue {
+        let Some(Part::Next) = part else { return self.clone() };
+        let next = self.waiting.iter().min_by_key(|job| job.due).cloned();
+        Queue { waiting: next.into_iter().collect(), running: self.running, ..Queue::default() }
     }
 }
 

@@ -57,7 +57,7 @@ async fn execute(
 }
 
 async fn list(State(node): Node) -> Answer<Queue> {
-    node.client().query(&()).await.map(Json).map_err(failed)
+    node.client().query(&None).await.map(Json).map_err(failed)
 }
 
 async fn readiness(State(node): Node) -> Probe<()> {

@@ -93,7 +93,7 @@ async fn single_node<S: StateMachine>() -> (TempDir, NodeOf<Queue>) {
 async fn queue_after(node: &NodeOf<Queue>, done: u64) -> Queue {
     let reached = async {
         loop {
-            match node.client().query(&()).await {
+            match node.client().query(&None).await {
                 Ok(queue) if queue.done >= done => return queue,
                 _ => sleep(Duration::from_millis(10)).await,
             }

@@ -6,9 +6,9 @@ use paxos_actors::{ClientError, ClientOf, ReadLevel, TopicFilter};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use crate::queue::{ADDED, Command, Job, Queue};
+use crate::queue::{ADDED, Command, Job, Part, Queue};
 
-const RETRY_PAUSE: Duration = Duration::from_millis(100);
+const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
 /// The clock of this host may be set meanwhile.
 const SLEEP_MAX: Duration = Duration::from_secs(60);
@@ -19,7 +19,8 @@ where
     F: Future<Output = ()> + Send + 'static,
 {
     loop {
-        if step(&client, &perform).await.is_err() {
+        if let Err(error) = step(&client, &perform).await {
+            tracing::warn!(%error, "the worker tries again");
             sleep(RETRY_PAUSE).await;
         }
     }
@@ -29,14 +30,14 @@ async fn step<F>(client: &ClientOf<Queue>, perform: impl Fn(Job) -> F) -> anyhow
 where
     F: Future<Output = ()> + Send + 'static,
 {
-    let read = client.read(&(), ReadLevel::Linearizable).await?;
+    let read = client.read(&Some(Part::Next), ReadLevel::Linearizable).await?;
     if let Some(id) = read.answer.running {
         // Its worker has gone. If that one still finishes the job, it counts as done.
         client.execute(&Command::Abandon { id }).await?;
     }
     let now = SystemTime::now().duration_since(UNIX_EPOCH)?;
     let wait_of = |job: &Job| Duration::from_secs(job.due.unwrap_or(0)).saturating_sub(now);
-    let next = read.answer.waiting.iter().min_by_key(|job| wait_of(job));
+    let next = read.answer.waiting.front();
     if let Some(job) = next.filter(|job| wait_of(job).is_zero()) {
         return run(client, job.id, perform).await;
     }
