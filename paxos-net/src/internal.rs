@@ -1,5 +1,6 @@
 //! Items that only the crates of this workspace need. They can change in any release.
 
+use crate::Endpoint;
 pub use crate::client::backup::{add_member_addresses, compare_history, forget_backups};
 pub use crate::client::basis::SharedBasis;
 pub use crate::client::drops::read_failure;
@@ -12,3 +13,9 @@ pub use crate::endpoint::dial::link::{end_former_lives, peer_versions};
 pub use crate::endpoint::state::socket::EndpointSocket;
 pub use crate::transport::busy_port::retry_while_in_use;
 pub use crate::wire::drops::FailurePage;
+
+/// Like [`Endpoint::close`], before a restart. The next run resets the connections of those who
+/// miss the notice.
+pub async fn close_at_once(endpoint: Endpoint) {
+    endpoint.close_within(Endpoint::FAREWELL_TIME).await;
+}

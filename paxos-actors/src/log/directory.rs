@@ -284,7 +284,7 @@ impl Disk for Directory {
                 return Err(io::Error::other("it is larger than any segment, so it is damaged"));
             }
             if bytes.len() != size as usize {
-                *bytes = vec![0; size as usize];
+                *bytes = read_buffer(size as usize);
             }
             let chunks = bytes.chunks_mut(READ_CHUNK).zip((0..size).step_by(READ_CHUNK));
             parallel::map(size as usize, chunks, |(chunk, at)| file.read_exact_at(chunk, at))
@@ -458,4 +458,15 @@ fn sync_directory(path: &Path) -> Result<(), DiskError> {
     File::open(path)
         .and_then(|directory| directory.sync_all())
         .map_err(|source| DiskError::new(DiskOperation::SyncDirectory, path, source))
+}
+
+/// Zeros for a large file, which return to the system when they are freed. glibc would keep up to
+/// 32 MiB for each thread that has read a segment, so each restart within a process would add to
+/// its memory. The surplus is never touched.
+fn read_buffer(size: usize) -> Vec<u8> {
+    const LARGE: usize = 8 << 20;
+    const NEVER_KEPT: usize = 32 << 20;
+    let mut bytes = vec![0; if size < LARGE { size } else { size.max(NEVER_KEPT) }];
+    bytes.truncate(size);
+    bytes
 }

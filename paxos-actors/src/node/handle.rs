@@ -17,12 +17,14 @@ use super::admin::{self, AdminError, ClusterAdmin};
 use super::bootstrap::CLUSTER_FILE;
 use super::config::NodeConfig;
 use super::external_detector::ExternalDetector;
+use super::launch::Launch;
 use super::ordered_watch::{self, ValueWriter, WatchedValue};
 use super::running::RunningNode;
 use crate::monitor::NodeMonitor;
 use crate::runtime::failure::Failure;
 use crate::runtime::leadership::Leadership;
 use crate::runtime::service::AnyService;
+use crate::runtime::supervision::NodeSupervision;
 
 /// A handle to a node that runs in the background: see
 /// [`NodeBuilder::spawn`](crate::NodeBuilder::spawn). Clones can be sent to any thread. The handle,
@@ -47,6 +49,7 @@ struct HandleState {
     graph: WatchedValue<String>,
     detector: ExternalDetector,
     monitor: CurrentMonitor,
+    supervision: NodeSupervision,
     order: watch::Sender<Order>,
     leadership: WatchedValue<Leadership>,
     failure: WatchedValue<Option<Arc<Failure>>>,
@@ -76,8 +79,9 @@ pub(super) struct HandleEnds {
 }
 
 impl NodeHandle {
-    /// Without a path, the cluster file is the one beside the folder of the node.
-    pub(super) fn of(node: &RunningNode, cluster_file: Option<PathBuf>) -> (Self, HandleEnds) {
+    /// Only a node with a launch can restart.
+    pub(super) fn of(node: &RunningNode, launch: Option<&Launch>) -> (Self, HandleEnds) {
+        let cluster_file = launch.and_then(|launch| launch.cluster_file.clone());
         let (order, ordered) = watch::channel(Order::Run);
         let (graph_writer, graph) = ordered_watch::new(node.graph.description.clone());
         let (leadership_writer, leadership) = ordered_watch::new(Leadership::default());
@@ -101,6 +105,7 @@ impl NodeHandle {
             graph,
             detector: ends.detector.clone(),
             monitor: ends.monitor.clone(),
+            supervision: launch.map(|launch| launch.supervision.clone()).unwrap_or_default(),
             order,
             leadership,
             failure,
@@ -246,6 +251,9 @@ impl NodeHandle {
     }
 
     fn monitor(&self) -> Result<Arc<NodeMonitor>, HealthFinding> {
+        if let Some(call) = &*self.state.supervision.blocked_start.lock() {
+            return Err(call.finding(self.id()));
+        }
         let current = self.state.monitor.lock().clone();
         current.map_err(|why| HealthFinding::new(Symptom::Down, Some(self.id()), why))
     }

@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use paxos_core::internal::BLOCKED_AFTER;
 use paxos_core::{ElectionPolicy, LocalMessage};
 use paxos_net::https::HttpsCertificate;
-use paxos_net::internal::EndpointSocket;
+use paxos_net::internal::{EndpointSocket, close_at_once};
 use paxos_net::{Client, Credentials};
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, timeout};
@@ -221,7 +221,11 @@ impl RunningNode {
         if let Some(client) = client {
             client.close().await;
         }
-        listener.endpoint.close().await;
+        if actors.router.stop.is_aborted() {
+            close_at_once(listener.endpoint).await;
+        } else {
+            listener.endpoint.close().await;
+        }
         stop_actors(&actors.router).await;
         if let Some(thread) = actors.thread.take() {
             thread.stop();

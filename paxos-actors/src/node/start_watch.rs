@@ -93,7 +93,9 @@ fn watch_calls(
         lasted = if is_same { lasted + CHECK_INTERVAL } else { Duration::ZERO };
         if lasted >= blocked_after && !is_blocked {
             is_blocked = true;
-            let why = format!("starting: {}", StuckCall::blocked(place));
+            let call = StuckCall::blocked(place);
+            let why = format!("starting: {call}");
+            *launch.supervision.blocked_start.lock() = Some(call);
             tracing::error!(target: LOG_TARGET, "{why}");
             launch.report_service_wait(&why);
             launch.serve_wait(why).ok();
@@ -101,7 +103,9 @@ fn watch_calls(
             launch.expect_progress_within(Duration::ZERO);
         } else if !is_same && std::mem::take(&mut is_blocked) {
             tracing::info!(target: LOG_TARGET, "the call into the service has returned");
+            launch.supervision.blocked_start.lock().take();
             launch.serve_wait(REPLAYS.to_owned()).ok();
         }
     }
+    launch.supervision.blocked_start.lock().take();
 }

@@ -61,7 +61,7 @@ fn run_thread(launch: Launch, mut report: oneshot::Sender<Result<NodeHandle, Sta
     let mut starter = Starter { launch, pauses: RestartPauses::default() };
     match system.block_on(starter.start(None, report.closed())) {
         Ok(Some(node)) => {
-            let (handle, ends) = NodeHandle::of(&node, starter.launch.cluster_file.clone());
+            let (handle, ends) = NodeHandle::of(&node, Some(&starter.launch));
             // If the caller has gone, the handle is dropped, and that stops the node.
             report.send(Ok(handle)).ok();
             let _until_released = ends.failure.clone();
@@ -156,17 +156,19 @@ impl Starter {
         node.pass_addresses_to(&mut self.launch);
         let allowed = RELEASE_TIMEOUT.max(8 * node.graph.actors.router.slot_time());
         let mut pause = None;
-        let released = if failure.is_of_service() {
+        let is_released = if failure.is_of_service() {
             ends.detach(self.reason());
             pause = Some(self.next_pause(&failure));
-            timeout(allowed, node.release_at_once()).await
+            ends_within(allowed, node.release_at_once()).await
         } else {
             tracing::info!(target: LOG_TARGET, "restarting: {failure}");
             node.transfer_leadership().await;
             ends.detach("it restarts after its promotion".to_owned());
-            timeout(allowed, node.release(None)).await
+            ends_within(allowed, node.release(None)).await
         };
-        released.map_err(|_| failure)?;
+        if !is_released {
+            return Err(failure);
+        }
         let started = self.start(pause, ends.stop_ordered()).await;
         let node = started.map_err(|why| Failure::Restart(why.into()))?.ok_or(Failure::Stopped)?;
         ends.attach(&node);
@@ -231,6 +233,19 @@ impl RestartPauses {
     }
 }
 
+/// Whether a release ends in time. A snapshot in progress blocks this thread until it is written,
+/// and that time does not count.
+async fn ends_within(limit: Duration, release: impl Future<Output = ()>) -> bool {
+    const STEPS: u32 = 100;
+    let mut release = std::pin::pin!(release);
+    for _ in 0..STEPS {
+        if timeout(limit / STEPS, &mut release).await.is_ok() {
+            return true;
+        }
+    }
+    false
+}
+
 /// Publishes the leader until the node fails or has to stop.
 async fn watch(ends: &HandleEnds, node: &mut RunningNode) -> Failure {
     let router = node.graph.actors.router.clone();
@@ -250,6 +265,16 @@ async fn watch(ends: &HandleEnds, node: &mut RunningNode) -> Failure {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_blocked_thread_does_not_use_up_the_time_of_a_release() {
+        let blocked = async {
+            tokio::time::advance(10 * RELEASE_TIMEOUT).await;
+            sleep(RELEASE_TIMEOUT / 2).await;
+        };
+        assert!(ends_within(RELEASE_TIMEOUT, blocked).await);
+        assert!(!ends_within(RELEASE_TIMEOUT, std::future::pending()).await);
+    }
 
     #[test]
     fn the_pause_doubles_within_a_slot_and_begins_anew_in_a_later_one() {

@@ -7,12 +7,15 @@ use paxos_core::internal::rewind_events;
 use paxos_core::{EventBuffer, Slot};
 
 use crate::runtime::service::current_call::CurrentCall;
+use crate::runtime::stuck_call::StuckCall;
 
 /// Invariant: a run begins only after the last one has ended, so they never write at the same time.
 #[derive(Clone, Default)]
 pub(crate) struct NodeSupervision {
     pub(crate) call: Arc<CurrentCall>,
     pub(crate) events: KeptEvents,
+    /// The call in which the present start hangs. Only the watch of that start writes it.
+    pub(crate) blocked_start: Arc<Mutex<Option<StuckCall>>>,
     /// Whether something starts the node again after a failure of its service. Only then does a
     /// start wait before a hook that keeps failing, instead of returning that error.
     pub(crate) expects_restarts: bool,

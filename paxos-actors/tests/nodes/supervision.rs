@@ -1,6 +1,8 @@
 //! A node restarts behind its handle after a panic, and names a hook that keeps failing.
 
 use std::fs;
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use paxos_actors::node::{HealthFinding, Severity, Symptom};
@@ -16,6 +18,9 @@ use crate::support::{Cluster, until};
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
+static HAS_PANICKED: AtomicBool = AtomicBool::new(false);
+static RELEASED: OnceLock<()> = OnceLock::new();
+
 /// A sum. Unless it is corrected, its timer and its migration panic.
 #[derive(Default, Serialize, Deserialize)]
 struct Faulty<const VERSION: u32 = 1, const IS_CORRECTED: bool = false> {
@@ -28,6 +33,8 @@ enum Command {
     Add,
     AddAndPanic,
     AddByTimer,
+    /// Its first run panics, and each later one waits for [`RELEASED`].
+    PanicAndThenHang,
 }
 
 impl<const VERSION: u32, const IS_CORRECTED: bool> StateMachine for Faulty<VERSION, IS_CORRECTED> {
@@ -41,6 +48,11 @@ impl<const VERSION: u32, const IS_CORRECTED: bool> StateMachine for Faulty<VERSI
     fn apply(&mut self, context: &mut Context<'_>, command: Command) -> u64 {
         if matches!(command, Command::AddByTimer) {
             self.due = Some(context.time.after(Duration::from_millis(200)));
+            return self.sum;
+        }
+        if matches!(command, Command::PanicAndThenHang) {
+            assert!(HAS_PANICKED.swap(true, Ordering::Relaxed), "a planted panic");
+            RELEASED.wait();
             return self.sum;
         }
         self.sum += 1;
@@ -121,6 +133,27 @@ async fn the_setting_restarts_a_spawned_node_and_is_refused_by_another_one() {
 
     let node = cluster.builder::<Faulty>(1).spawn_typed().await.unwrap().with_timeout(PATIENCE);
     assert_eq!(node.client().execute(&Command::AddAndPanic).await, Err(ClientError::Dropped));
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restart_that_hangs_fails_the_liveness_of_the_handle() {
+    let cluster = Cluster::init::<Faulty>(1);
+    fs::write(cluster.folder(1).join("settings.toml"), "blocked_after = \"300ms\"").unwrap();
+    let node = spawn_all::<Faulty>(&cluster).await.remove(0);
+    let client = node.client();
+    let call = tokio::spawn(async move { client.execute(&Command::PanicAndThenHang).await });
+    let mut found = None;
+    until("the probe names the call", async || {
+        found = node.readiness().await.err().filter(|it| it.severity == Severity::Stuck);
+        found.is_some()
+    })
+    .await;
+    assert_says(found.unwrap(), &["does not return (command 0 of slot "]);
+
+    RELEASED.set(()).unwrap();
+    assert_eq!(call.await.unwrap(), Ok(0));
+    until("the node is ready", async || node.readiness().await.is_ok()).await;
     node.stop().await;
 }
 

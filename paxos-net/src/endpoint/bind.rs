@@ -8,13 +8,13 @@ use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use paxos_core::{ClusterId, NodeId, Synced};
-use quinn::TokioRuntime;
 use quinn_proto::HashedConnectionIdGenerator;
 use ring::hmac;
 use thiserror::Error;
 
 use crate::endpoint::Endpoint;
 use crate::endpoint::accept::admission;
+use crate::endpoint::driver::EndpointRuntime;
 use crate::endpoint::state::Shared;
 use crate::endpoint::state::certificate::{CurrentCertificate, tls_configs};
 use crate::endpoint::state::client_registry::ClientRegistry;
@@ -179,11 +179,12 @@ impl Endpoint {
         let (server, dialing) =
             tls_configs(&config.credentials, &config.limits, config.codec, congestion, entropy)?;
         let weak_socket = Arc::downgrade(&socket);
+        let runtime = Arc::new(EndpointRuntime::default());
         let quic = quinn::Endpoint::new_with_abstract_socket(
             endpoint_config(config.credentials.key().secret_der(), config.node, entropy),
             Some(server),
             socket,
-            Arc::new(TokioRuntime),
+            runtime.clone(),
         )
         .map_err(|error| BindError::Io { address: config.bind, error })?;
         let hello = Hello {
@@ -216,7 +217,7 @@ impl Endpoint {
             stop_callbacks: Default::default(),
         });
         shared.spawn_essential("endpoint", admission::accept(shared.clone()));
-        Ok(Endpoint { shared })
+        Ok(Endpoint { shared, runtime })
     }
 }
 

@@ -6,10 +6,11 @@
 mod accept;
 mod bind;
 pub(crate) mod dial;
+mod driver;
 pub(crate) mod state;
 
 use std::io;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,6 +18,7 @@ use paxos_core::NodeId;
 use tokio::time::{sleep, timeout};
 
 use self::dial::link::{AddressSource, Link, Links};
+use self::driver::EndpointRuntime;
 use self::state::Shared;
 use self::state::counts::EndpointReport;
 
@@ -34,9 +36,13 @@ const PORT_CHECK_INTERVAL: Duration = Duration::from_millis(1);
 /// The network endpoint of a node. It works until it is closed or dropped.
 pub struct Endpoint {
     pub(crate) shared: Arc<Shared>,
+    runtime: Arc<EndpointRuntime>,
 }
 
 impl Endpoint {
+    /// Enough time to send the last packet of each connection.
+    pub(crate) const FAREWELL_TIME: Duration = Duration::from_millis(10);
+
     /// The address of the socket, with the port that the system chose if the configured port was 0.
     ///
     /// # Errors
@@ -69,10 +75,14 @@ impl Endpoint {
     /// Closes every connection and notifies the other ends. Then waits until the port is free, so
     /// that the node can be restarted immediately.
     pub async fn close(self) {
+        self.close_within(CLOSE_TIMEOUT).await;
+    }
+
+    pub(crate) async fn close_within(self, time_for_connections: Duration) {
         self.shared.stop();
         // If the packets are lost, the other ends close their connections after the idle timeout.
-        if timeout(CLOSE_TIMEOUT, self.shared.quic.wait_idle()).await.is_err() {
-            self.leave_socket();
+        if timeout(time_for_connections, self.shared.quic.wait_idle()).await.is_err() {
+            self.runtime.end_driver();
         }
         let socket = self.shared.socket.lock().clone();
         drop(self);
@@ -83,17 +93,6 @@ impl Endpoint {
         };
         // Another task may still hold the socket. The port is free once it is dropped.
         timeout(CLOSE_TIMEOUT, released).await.ok();
-    }
-
-    /// Moves the remaining connections to another socket, so that the port becomes free. In
-    /// quinn-proto 0.11, a connection that its first packet closes remains until its idle timeout.
-    fn leave_socket(&self) {
-        // QUIC keeps the previous socket too, so the first one is free after two changes.
-        for _ in 0..2 {
-            if let Ok(unused) = self.shared.network.sockets.open((Ipv4Addr::LOCALHOST, 0).into()) {
-                self.shared.quic.rebind_abstract(unused).ok();
-            }
-        }
     }
 }
 

@@ -120,8 +120,11 @@ impl From<AdminError> for Fault {
 
 /// Unwraps the error of a call, which programs look for with `downcast_ref`.
 pub(crate) fn of_call(error: anyhow::Error) -> anyhow::Error {
-    match error.downcast_ref() {
-        Some(AdminError::Call(cause)) if error.chain().count() == 1 => cause.clone().into(),
+    match error.downcast_ref().filter(|_| error.chain().count() == 1) {
+        Some(AdminError::Call(cause)) => cause.clone().into(),
+        Some(AdminError::Advised { advice, cause, .. }) => {
+            anyhow::Error::new(cause.clone()).context(advice.clone())
+        }
         _ => error,
     }
 }

@@ -26,6 +26,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(25);
 /// Each method waits until its change has settled, or until the timeout. It refuses a change after
 /// which the nodes that work now could not run the cluster. All errors are an [`AdminError`], and
 /// only one with [`ClientError::ChangeOutcomeUnknown`] can follow a change.
+///
+/// Await each method to its end, for example in a task of its own. A cancelled one has an unknown
+/// outcome, and can leave its entry in the cluster file and the folder of a new node.
 #[derive(Clone)]
 pub struct ClusterAdmin {
     client: Client,
