@@ -14,7 +14,7 @@ pub use crate::endpoint::state::socket::EndpointSocket;
 pub use crate::transport::busy_port::retry_while_in_use;
 pub use crate::wire::drops::FailurePage;
 
-/// Like [`Endpoint::close`], before a restart. The next run resets the connections of those who
+/// Like [`Endpoint::close`], before a restart. The next run resets the connections that
 /// miss the notice.
 pub async fn close_at_once(endpoint: Endpoint) {
     endpoint.close_within(Endpoint::FAREWELL_TIME).await;

@@ -1,5 +1,5 @@
 //! Lets a replica wait before a slot in which a hook keeps failing. No drop removes a hook, so each
-//! start would otherwise end in that slot, and nobody could ask the node for the reason.
+//! start would otherwise end in that slot, before the node could report the reason.
 //!
 //! After an unclean end, a run records each hook of its first new slot before it calls it. So the
 //! record also outlasts an abort or a stack overflow. The next start finds it, and stays before the

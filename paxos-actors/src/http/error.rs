@@ -44,7 +44,7 @@ pub struct HttpError {
     /// See [`HttpError::denies_effect`].
     #[serde(skip)]
     denies_effect: bool,
-    /// Whether a call has waited for the cluster in vain.
+    /// Whether a call has timed out while it waited for the cluster.
     #[serde(skip)]
     is_timeout: bool,
 }

@@ -258,8 +258,8 @@ impl<S: StateMachine> NodeBuilder<S> {
     }
 }
 
-/// A node whose process something restarts after a failure. It waits before a hook that keeps
-/// failing, and passes `on_wait` each reason for which its service keeps it from starting.
+/// A node in a process that a supervisor restarts after a failure. It waits before a hook that
+/// keeps failing, and passes `on_wait` each reason for which its service keeps it from starting.
 pub fn in_supervised_process<S: StateMachine>(
     node: NodeBuilder<S>,
     cluster_file: PathBuf,

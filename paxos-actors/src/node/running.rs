@@ -198,7 +198,7 @@ impl RunningNode {
         transfer_leadership(&self.graph.actors.router, &self.graph.leader).await;
     }
 
-    /// Ends a run whose service has failed, for a restart. Its HTTP requests would wait for the
+    /// Ends a run after a failure of its service. Its HTTP requests would wait for the
     /// next run, so they lose their connections at once.
     pub(super) async fn release_at_once(self) {
         self.graph.actors.router.abort_actors();

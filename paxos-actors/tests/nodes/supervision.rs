@@ -1,4 +1,4 @@
-//! A node restarts behind its handle after a panic, and names a hook that keeps failing.
+//! A node restarts with the same handle after a panic, and names a hook that keeps failing.
 
 use std::fs;
 use std::sync::OnceLock;

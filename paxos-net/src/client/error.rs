@@ -265,7 +265,7 @@ impl From<Refused> for ClientError {
     }
 }
 
-/// Whether a call has waited in vain, although a quorum may be up. A stuck service causes that.
+/// Whether a call has timed out, although a quorum may be up. A stuck service causes that.
 pub fn is_timeout(error: &ClientError) -> bool {
     match error {
         ClientError::Unavailable(Unavailable { reached, needed, .. }) => reached >= needed,

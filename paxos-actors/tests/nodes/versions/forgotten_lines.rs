@@ -1,4 +1,4 @@
-//! An upgrade whose author has forgotten `introduced_in`, or the old form of the snapshot.
+//! An upgrade without `introduced_in`, or without the old form of the snapshot.
 
 use paxos_actors::{ClientError, Context, Encoding, Rejection, StateMachine};
 use serde::{Deserialize, Serialize};

@@ -13,7 +13,7 @@ use super::world::World;
 /// During the fault period, a hook fails in one of this many slots.
 const ONE_IN: u64 = 20;
 
-/// It is shorter than the time for a correction, so that replicas also try again in vain.
+/// It is shorter than the time for a correction, so that some retries fail too.
 const FIRST_WAIT: Duration = Duration::from_millis(200);
 
 /// For each slot that a node has learned, the last program whose hook fails in it, if any.
