@@ -36,6 +36,12 @@ const INCREMENTS: u64 = 20;
 /// Allocators and caches fill during the first drops, so the comparison begins after these.
 const WARM_UP_DROPS: u64 = 20;
 
+/// glibc keeps some freed memory of each thread.
+const FRAGMENTED_KILOBYTES: u64 = 64 << 10;
+
+/// This also limits the growth during the warm-up.
+const KILOBYTES_MAX: u64 = 256 << 10;
+
 /// Drop commands under load, without a new process
 #[derive(Parser)]
 struct DropOptions {
@@ -157,6 +163,9 @@ async fn drop_commands<S: Counting>(
         let goal = progress.acknowledged.load(Ordering::Relaxed) + INCREMENTS;
         until("the load runs", || progress.acknowledged.load(Ordering::Relaxed) >= goal).await?;
         until("a leader task starts", || progress.fence.load(Ordering::Relaxed) > fence).await?;
+        // A node that still starts has further threads and buffers.
+        let has_goal = |watched: &AtomicU64| watched.load(Ordering::Relaxed) >= goal;
+        until("all nodes are back", || progress.watched.iter().all(has_goal)).await?;
         if count == WARM_UP_DROPS {
             early = Some(ProcessSize::now()?);
         }
@@ -218,6 +227,6 @@ impl ProcessSize {
     fn has_grown_from(&self, early: &ProcessSize) -> bool {
         self.threads > early.threads + 6
             || self.descriptors > early.descriptors + 12
-            || self.kilobytes > early.kilobytes * 3 / 2
+            || self.kilobytes > (early.kilobytes + FRAGMENTED_KILOBYTES).min(KILOBYTES_MAX)
     }
 }
