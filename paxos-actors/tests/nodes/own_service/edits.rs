@@ -179,11 +179,13 @@ fn a_self_describing_service_may_reorder_and_add_a_field_with_a_default() {
 }
 
 #[test]
-fn an_older_program_refuses_a_snapshot_with_one_more_field() {
+fn an_older_program_refuses_a_further_field_unless_it_is_named_and_empty() {
     let compact = Driver::<Longer>::new().replica.snapshot();
     assert_says(Replica::<Original>::restore(&compact).err().unwrap(), &["`fees`"]);
-    let described = Driver::<Reworked>::new().replica.snapshot();
-    assert_says(Replica::<Described>::restore(&described).err().unwrap(), &["`fees`"]);
+    let filled = Reworked { fees: 1, ..Reworked::default() }.snapshot(1);
+    assert_says(Described::restore(&filled, 1).err().unwrap(), &["`fees`"]);
+    let empty = Driver::<Reworked>::new().replica.snapshot();
+    assert!(Replica::<Described>::restore(&empty).is_ok());
     // A snapshot of an earlier release has no layout.
     assert_says(Original::restore(&Longer::default().snapshot(1), 1).err().unwrap(), &["a field"]);
 }
