@@ -32,15 +32,16 @@ pub(crate) fn check_new_forms<S: StateMachine>(
         return Ok(());
     }
     let is_forgotten = |sample: &Sample<S::Command>| {
-        !forms_in::<S>(sample).is_subset(recorded) && S::introduced_in(&sample.value) <= version
+        let is_declared =
+            (version.saturating_add(1)..=S::VERSION).contains(&S::introduced_in(&sample.value));
+        !is_declared && !forms_in::<S>(sample).is_subset(recorded)
     };
     let Some(sample) = samples(CHECKED_LEVELS).into_iter().find(is_forgotten) else {
         return Ok(());
     };
     Err(format!(
-        "the recorded program cannot read the command {}, but a cluster in its version {version} \
-         may accept it, and old nodes would stop. Give this program a higher `VERSION`, and return \
-         that from `introduced_in` for such commands.",
+        "the recorded program cannot read the command {}, and would stop at it. For such commands, \
+         `introduced_in` must return a version above {version} and at most `VERSION`.",
         shown(&sample.value)
     ))
 }

@@ -220,8 +220,10 @@ fn check_snapshot<S: StateMachine>(replica: &mut Replica<S>, bytes: &[u8]) -> Re
     let values =
         contrast(["snapshot", "commands"], &json_of_state(&mut restored), &json_of_state(replica));
     let problem = "the recorded commands give another state than the recorded snapshot.";
-    Err(incompatible(format!("{problem}{values}\n{NEW_VERSION}")))
+    Err(incompatible(format!("{problem}{values}\n{NEW_VERSION} {EMPTY_DEFAULT}")))
 }
+
+const EMPTY_DEFAULT: &str = "If a new field differs, give it an empty default.";
 
 const FILLED_FIELD: &str = "a new field of the state is not empty in the recorded version. Old \
     nodes could not read the snapshots of new ones, and no node could go back. Give it an empty \

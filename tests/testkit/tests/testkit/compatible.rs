@@ -293,6 +293,8 @@ fn a_new_field_of_a_command_needs_an_empty_default_and_introduced_in() {
     compatible::<Typed<Count, Urgent<0, true>, 2>>(&path);
     let forgotten = try_compatible::<Typed<Count, Urgent<0, false>, 2>>(&path);
     assert_finds(forgotten, FindingKind::Incompatible, &[r#""priority":1"#, "`introduced_in`"]);
+    let same_version = try_compatible::<Typed<Count, Urgent<0, true>, 1>>(&path);
+    assert_finds(same_version, FindingKind::Incompatible, &["at most `VERSION`"]);
     let filled = try_compatible::<Typed<Count, Urgent<5, true>, 2>>(&path);
     assert_finds(filled, FindingKind::Incompatible, &[".priority", "not empty"]);
 }
