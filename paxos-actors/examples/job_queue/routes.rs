@@ -53,11 +53,11 @@ async fn execute(
         }
         None => node.client().execute(command).await,
     };
-    reply.map(Json).map_err(failed)
+    answer(node, reply).await
 }
 
 async fn list(State(node): Node) -> Answer<Queue> {
-    node.client().query(&None).await.map(Json).map_err(failed)
+    answer(&node, node.client().query(&None).await).await
 }
 
 async fn readiness(State(node): Node) -> Probe<()> {
@@ -76,11 +76,18 @@ async fn metrics(State(node): Node) -> Probe<String> {
     node.metrics().await.map_err(unavailable)
 }
 
-fn failed(error: ClientError) -> (StatusCode, Json<Value>) {
+async fn answer<T>(node: &NodeOf<Queue>, result: Result<T, ClientError>) -> Answer<T> {
+    let error = match result {
+        Ok(value) => return Ok(Json(value)),
+        Err(error) => error,
+    };
     let status = StatusCode::from_u16(error.http_status());
+    // A timeout does not know its cause.
+    let cause = node.readiness().await.err().map(|finding| finding.to_string());
+    let may_have_run = !error.certainly_not_applied();
     let body =
-        json!({ "error": error.to_string(), "may_have_run": !error.certainly_not_applied() });
-    (status.unwrap_or(StatusCode::INTERNAL_SERVER_ERROR), Json(body))
+        json!({ "error": error.to_string(), "unready": cause, "may_have_run": may_have_run });
+    Err((status.unwrap_or(StatusCode::INTERNAL_SERVER_ERROR), Json(body)))
 }
 
 fn unavailable(finding: HealthFinding) -> (StatusCode, String) {

@@ -187,8 +187,12 @@ impl NodeHandle {
     /// work has a thread of its own. Dropping the future ends it, and removes the unfinished files.
     ///
     /// # Errors
-    /// If the folder is not empty, if no quorum answers, or if the disk fails.
+    /// If the folder is not empty, if no quorum answers, if the service is stuck, or if the disk
+    /// fails.
     pub async fn backup(&self, folder: impl AsRef<Path>) -> Result<Slot, AdminError> {
+        if let Some(stuck) = self.readiness().await.err().filter(HealthFinding::is_stuck_service) {
+            return Err(AdminError::TryAgain(stuck.to_string()));
+        }
         let HandleState { config, service, .. } = &*self.state;
         admin::backup::of_node(config, *service, &self.client, folder.as_ref()).await
     }

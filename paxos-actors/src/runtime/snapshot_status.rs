@@ -106,7 +106,7 @@ impl SnapshotStatus {
     }
 
     /// When this process has last stored a snapshot.
-    #[cfg(feature = "http")]
+    #[cfg(feature = "metrics")]
     pub(crate) fn stored_at(&self) -> Option<Instant> {
         self.newest.lock().stored_at
     }

@@ -187,6 +187,7 @@ async fn assert_named_until_corrected<S, Corrected>(
         node.metrics().await.is_ok_and(|page| page.contains(&label))
     })
     .await;
+    assert_says(node.backup(cluster.path("backup")).await.unwrap_err(), &[hook]);
     let admin = cluster.admin.clone().with_timeout(Duration::from_secs(2));
     until("an admin gets the panic", async || {
         let findings = admin.health().await.findings;
