@@ -10,6 +10,7 @@ use std::str::FromStr;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use ring::digest::{SHA256, digest};
+use rustls::crypto::CryptoProvider;
 use rustls::sign::CertifiedKey;
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer};
@@ -240,12 +241,8 @@ impl Credentials {
                 error: format!("no private key: {error}"),
             }
         })?;
-        CertifiedKey::from_der(
-            chain.clone(),
-            key.clone_key(),
-            &rustls::crypto::ring::default_provider(),
-        )
-        .map_err(|error| CredentialsError::KeyMismatch { path, error })?;
+        CertifiedKey::from_der(chain.clone(), key.clone_key(), &ring_provider())
+            .map_err(|error| CredentialsError::KeyMismatch { path, error })?;
         let folder = folder.to_owned();
         Ok(Credentials { folder, identity, chain, key, authorities, revocations })
     }
@@ -400,6 +397,12 @@ fn read_key(path: &Path) -> Result<String, CredentialsError> {
 /// Editors on Windows put a byte order mark before the first line of a PEM file.
 pub(crate) fn without_bom(text: String) -> String {
     text.strip_prefix('\u{feff}').map(str::to_owned).unwrap_or(text)
+}
+
+/// The other provider of rustls needs a large C library, and a much longer build.
+#[allow(deprecated, reason = "rustls 0.23.48 deprecates ring for its lack of post-quantum TLS")]
+pub(crate) fn ring_provider() -> CryptoProvider {
+    rustls::crypto::ring::default_provider()
 }
 
 #[cfg(test)]

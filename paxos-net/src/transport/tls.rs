@@ -18,7 +18,7 @@ use thiserror::Error;
 use tokio::sync::watch;
 
 use crate::pki::chain::Certificate;
-use crate::pki::credentials::Credentials;
+use crate::pki::credentials::{Credentials, ring_provider};
 use crate::pki::identity::{Identity, IdentityRole};
 use crate::transport::tls::verifier::ChainVerifier;
 use crate::wire::codec::{ALPNS, Protocol};
@@ -53,7 +53,7 @@ pub(crate) fn dialing(
 
 /// Not the default provider of the process, because another library may have set it.
 pub(crate) fn provider() -> Arc<CryptoProvider> {
-    Arc::new(rustls::crypto::ring::default_provider())
+    Arc::new(ring_provider())
 }
 
 fn chain_verifier(credentials: &Credentials) -> Result<Arc<ChainVerifier>, TlsError> {

@@ -136,6 +136,7 @@ fn code_that_runs_in_virtual_time_depends_on_no_real_clock_or_randomness() {
         "database/reader.rs",
         // The instants come from quinn, which reads the clock of tokio.
         "dial/gauge.rs",
+        "endpoint/driver.rs",
         "transport/congestion.rs",
         "transport/round_trips.rs",
         // Certificates are new in each run. They and the date in a status have fixed lengths.
