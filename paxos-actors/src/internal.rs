@@ -23,6 +23,7 @@ pub use crate::log::stored_gate::StoredGate;
 pub use crate::log::writer::{evicted_log, open_log};
 pub use crate::node::admin::backup::{MANIFEST, NewBackup, STATE, check_is_empty, claim_folder};
 pub use crate::node::admin::download::{SnapshotDownload, StateDecoder};
+pub use crate::node::admin::error::AdminAdvice;
 pub use crate::node::admin::manifest::BackupManifest;
 pub use crate::node::admin::members::{admin_of_client, load_authority};
 pub use crate::node::admin::snapshot::{CopyListener, failure_of, save_snapshot};

@@ -87,7 +87,7 @@ impl From<DatabaseDamage> for io::Error {
 #[error("{0}")]
 pub struct StoreDiskError(pub String);
 
-/// An error of the service in a slot, whose text begins with that place.
+/// An error of the service in a slot. Its text begins with that place.
 #[derive(Debug, Error)]
 #[error("{0}")]
 struct SlotError(String);

@@ -212,7 +212,7 @@ impl Starter {
         pause
     }
 
-    /// For callers who may not read the message of the failure, which can quote the state.
+    /// The reason for any caller. It omits the message of the failure, which can quote the state.
     fn reason(&self) -> String {
         let Slot(slot) = self.launch.supervision.call.last_slot();
         format!(

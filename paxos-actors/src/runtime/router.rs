@@ -424,6 +424,20 @@ mod tests {
     }
 
     #[actix_rt::test]
+    async fn the_panic_of_a_task_ends_the_node() {
+        let (failures, mut reported) = tokio::sync::mpsc::unbounded_channel();
+        let mut router = Arc::into_inner(router()).unwrap();
+        router.stop = StopSignal::new(failures);
+        let router = Arc::new(router);
+        router.spawn_task("harmless", async {});
+        router.spawn_task("faulty", async { panic!("a planted panic") });
+        tokio::task::yield_now().await;
+        drop(router);
+        assert!(matches!(reported.recv().await, Some(Failure::Actor("faulty"))));
+        assert!(reported.recv().await.is_none());
+    }
+
+    #[actix_rt::test]
     async fn the_queue_of_the_state_machine_is_limited() {
         let received = Arc::<AtomicUsize>::default();
         let learner = Learner(received.clone()).start();

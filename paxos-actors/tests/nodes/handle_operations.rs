@@ -25,6 +25,9 @@ async fn readiness_metrics_and_errors_follow_the_quorum() {
     assert_eq!(hasty.timeout(), Duration::from_millis(50));
     let error = hasty.execute(&1).await.unwrap_err();
     assert_eq!((error.http_status(), error.certainly_not_applied()), (503, true), "{error}");
+    let hasty = first.clone().with_timeout(Duration::from_millis(50));
+    let error = hasty.backup(cluster.path("backup")).await.unwrap_err();
+    assert_says(error, &["start more nodes, or stop a node"]);
 
     let second = spawn(&cluster, 2).await;
     assert_eq!(first.client().execute(&1).await, Ok(1));
@@ -35,6 +38,7 @@ async fn readiness_metrics_and_errors_follow_the_quorum() {
     first.stop().await;
     assert_eq!(first.readiness().await.unwrap_err().symptom, Symptom::Down);
     assert!(first.metrics().await.is_err());
+    assert_eq!(first.client().execute(&1).await.unwrap_err().http_status(), 503);
     second.stop().await;
 }
 
@@ -54,7 +58,7 @@ async fn an_admin_adds_promotes_and_removes_a_node() {
     let admin = admin_with("admin");
     let change = admin.add(&address, MemberRole::Learner).await.unwrap();
     assert_eq!(change.added, Some((NodeId(2), cluster.folder(2))));
-    assert_says(admin.promote(NodeId(2)).await.unwrap_err(), &["has caught up"]);
+    assert_says(admin.promote(NodeId(2)).await.unwrap_err(), &["has caught up", "`forced`"]);
     let second = spawn(&cluster, 2).await;
     assert_eq!(second.client().query(&()).await, Ok(7));
     until("the promotion is chosen", async || admin.promote(NodeId(2)).await.is_ok()).await;

@@ -1,6 +1,7 @@
 //! Tests of complete nodes in this process, with real sockets and disks.
 #![allow(clippy::unwrap_used, reason = "a test may fail anywhere")]
 
+mod blocked_stop;
 mod cluster;
 mod compat;
 mod database;

@@ -145,7 +145,7 @@ async fn a_restart_that_hangs_fails_the_liveness_of_the_handle() {
     let call = tokio::spawn(async move { client.execute(&Command::PanicAndThenHang).await });
     let mut found = None;
     until("the probe names the call", async || {
-        found = node.readiness().await.err().filter(|it| it.severity == Severity::Stuck);
+        found = node.readiness().await.err().filter(|finding| finding.severity == Severity::Stuck);
         found.is_some()
     })
     .await;

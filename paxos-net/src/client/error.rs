@@ -199,6 +199,8 @@ impl ClientError {
             // Status 409 would promise that the request had no effect.
             ClientError::Rejected(Rejection::RepeatDiffers) => 422,
             ClientError::TooLarge { .. } => 413,
+            // The node stops, and another one can take the request.
+            ClientError::Closed => 503,
             // `Suspected` gets 500: after 503, callers and proxies would try the next node.
             error => match error.exit_code() {
                 1 => 409,

@@ -7,7 +7,7 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use bytesize::ByteSize;
-use paxos_actors::internal::CopyListener;
+use paxos_actors::internal::{AdminAdvice, CopyListener};
 
 use crate::cli::output::Output;
 
@@ -53,6 +53,10 @@ impl Drop for Progress {
 }
 
 impl CopyListener for Output {
+    fn advice(&self) -> &'static AdminAdvice {
+        &AdminAdvice::OPTIONS
+    }
+
     fn message(&self, text: &str) {
         Output::message(self, text);
     }

@@ -2,13 +2,16 @@
 
 use std::io;
 use std::sync::Arc;
-use std::sync::mpsc::{Receiver, Sender, SyncSender, TrySendError, channel, sync_channel};
+use std::sync::mpsc::{
+    Receiver, RecvTimeoutError, Sender, SyncSender, TrySendError, channel, sync_channel,
+};
 use std::thread::JoinHandle;
 
 use actix::{Actor, ActorContext, Context, Handler};
+use paxos_core::internal::BLOCKED_AFTER;
 
 use super::chunks::{READS_MAX, is_read, refuse};
-use super::{SnapshotKind, SnapshotStore, StoreJob};
+use super::{LOG_TARGET, SnapshotKind, SnapshotStore, StoreJob};
 use crate::runtime::failure::Failure;
 use crate::runtime::messages::{AppliedDrops, SnapshotInput, SnapshotRequest};
 use crate::runtime::router::SharedRouter;
@@ -18,6 +21,8 @@ pub(crate) struct SnapshotStoreActor {
     /// `None` after the threads were told to end.
     worker: Option<Worker>,
     threads: Vec<JoinHandle<()>>,
+    /// Disconnects when the thread that writes snapshots has ended.
+    writing: Receiver<()>,
     kind: Arc<dyn SnapshotKind>,
     router: SharedRouter,
 }
@@ -35,17 +40,21 @@ impl SnapshotStoreActor {
     pub(crate) fn new(mut store: SnapshotStore, threads: bool) -> io::Result<Self> {
         let router = store.router.clone();
         let kind = store.kind.clone();
+        let (until_end, writing) = channel();
         if !threads {
             let worker = Some(Worker::Inline(Box::new(store)));
-            return Ok(SnapshotStoreActor { worker, threads: Vec::new(), kind, router });
+            return Ok(SnapshotStoreActor { worker, threads: Vec::new(), writing, kind, router });
         }
         let chunk_sender = store.chunk_sender();
         let (reads, queue) = sync_channel(READS_MAX);
         let reader = spawn(&router, "snapshot-chunks", queue, move |job| chunk_sender.run(job))?;
         let (jobs, queue) = channel();
-        let writer = spawn(&router, "snapshots", queue, move |StoreJob(work)| work(&mut store))?;
+        let writer = spawn(&router, "snapshots", queue, move |StoreJob(work)| {
+            let _owned_by_this_thread = &until_end;
+            work(&mut store)
+        })?;
         let worker = Some(Worker::Threads { jobs, reads });
-        Ok(SnapshotStoreActor { worker, threads: vec![reader, writer], kind, router })
+        Ok(SnapshotStoreActor { worker, threads: vec![reader, writer], writing, kind, router })
     }
 }
 
@@ -73,6 +82,13 @@ impl Drop for SnapshotStoreActor {
     fn drop(&mut self) {
         self.router.fail(Failure::Actor("snapshot store"));
         self.worker = None;
+        while self.writing.recv_timeout(BLOCKED_AFTER) == Err(RecvTimeoutError::Timeout) {
+            tracing::warn!(
+                target: LOG_TARGET,
+                "the node cannot stop until its snapshot is complete, which needs the service. \
+                 Ending the process loses nothing"
+            );
+        }
         for thread in self.threads.drain(..) {
             thread.join().ok();
         }

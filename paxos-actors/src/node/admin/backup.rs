@@ -11,7 +11,7 @@ use paxos_net::{Client, ClientConfig};
 use tokio::sync::oneshot;
 
 use super::download::SnapshotDownload;
-use super::error::AdminError;
+use super::error::{AdminAdvice, AdminError};
 use super::manifest::BackupManifest;
 use super::snapshot::CopyListener;
 use super::spool::Spool;
@@ -72,6 +72,10 @@ impl CopyListener for LoggedProgress {
     fn begin_step(&self, step: String, _: Option<u64>) -> Box<dyn Fn(usize) + Send> {
         self.message(&step);
         Box::new(|_| ())
+    }
+
+    fn advice(&self) -> &'static AdminAdvice {
+        &AdminAdvice::METHODS
     }
 }
 

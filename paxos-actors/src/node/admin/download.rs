@@ -10,7 +10,7 @@ use paxos_net::client::{Client, ClientError};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::error::AdminError;
+use super::error::{AdminAdvice, AdminError};
 use super::manifest::BackupManifest;
 use super::snapshot::{CopyListener, failure_of, save_snapshot};
 use super::spool::Spool;
@@ -66,7 +66,8 @@ impl SnapshotDownload {
         let confirmed = if self.without_quorum {
             None
         } else {
-            Some(client.read_index().await.map_err(unconfirmed)?)
+            let index = client.read_index().await;
+            Some(index.map_err(|error| unconfirmed(error, self.listener.advice()))?)
         };
         // A node replaces a damaged snapshot that it has sent, so it gets a second attempt.
         let mut failed = BTreeMap::new();
@@ -118,7 +119,10 @@ impl SnapshotDownload {
         }
         match (confirmed, self.only) {
             (Some(next), Some(node)) => Ok((node, next)),
-            (Some(next), None) => Ok((up_to_date(client, next, failed, self.timeout).await?, next)),
+            (Some(next), None) => {
+                let node = up_to_date(client, next, failed, self.timeout, self.listener.advice());
+                Ok((node.await?, next))
+            }
             (None, only) => most_advanced(client, only, failed).await,
         }
     }
@@ -201,9 +205,12 @@ fn is_local(error: &AdminError) -> bool {
 }
 
 /// Adds advice for the operator if no quorum confirmed which slot the backup must cover.
-fn unconfirmed(error: ClientError) -> AdminError {
-    let advice = "no quorum confirmed which commands were acknowledged, so nothing was copied: \
-                  start more nodes, or use --without-quorum to copy the state of one node";
+fn unconfirmed(error: ClientError, advice: &AdminAdvice) -> AdminError {
+    let advice = format!(
+        "no quorum confirmed which commands were acknowledged, so nothing was copied: start more \
+         nodes, or {}",
+        advice.without_quorum
+    );
     if matches!(error.exit_code(), 69 | 75) {
         AdminError::advised(advice, error)
     } else {
@@ -219,6 +226,7 @@ async fn up_to_date(
     next: Slot,
     failed: &BTreeMap<NodeId, String>,
     timeout: Duration,
+    advice: &AdminAdvice,
 ) -> Result<NodeId, AdminError> {
     let members = client.members_at(next).await?.membership;
     // An adaptive timeout now follows the pace of the nodes.
@@ -253,7 +261,7 @@ async fn up_to_date(
     }
     leader.ok_or_else(|| {
         let reasons = if failed.is_empty() {
-            " use a longer --timeout".to_owned()
+            format!(" {}", advice.longer_timeout)
         } else {
             failed.values().flat_map(|why| ["\n", why.as_str()]).collect()
         };

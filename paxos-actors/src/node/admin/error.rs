@@ -43,6 +43,30 @@ pub enum AdminError {
     Folder(#[from] InitError),
 }
 
+/// How a caller follows the advice in an error.
+#[derive(Debug)]
+pub struct AdminAdvice {
+    pub(super) force: &'static str,
+    pub(super) longer_timeout: &'static str,
+    pub(super) without_quorum: &'static str,
+}
+
+impl AdminAdvice {
+    /// For the commands of a program.
+    pub const OPTIONS: Self = AdminAdvice {
+        force: "use --force",
+        longer_timeout: "use a longer --timeout",
+        without_quorum: "use --without-quorum to copy the state of one node",
+    };
+
+    /// For the handle of a node.
+    pub(super) const METHODS: Self = AdminAdvice {
+        force: "call `forced` on the admin",
+        longer_timeout: "allow more time with `with_timeout`",
+        without_quorum: "stop a node and copy its data directory",
+    };
+}
+
 impl AdminError {
     /// The exit code for this error, as defined in sysexits.h.
     pub fn exit_code(&self) -> u8 {

@@ -10,7 +10,7 @@ use paxos_net::protocol::MembersReport;
 use paxos_net::{Authority, Client, ClientConfig, ClientError, Credentials, Network};
 use tokio::time::{Instant, sleep};
 
-use super::error::AdminError;
+use super::error::{AdminAdvice, AdminError};
 use crate::config::cluster_file::{ClusterFile, ClusterFileError};
 use crate::config::folders::node_folder;
 use crate::log::DataIdentity;
@@ -36,6 +36,7 @@ pub struct ClusterAdmin {
     network: Network,
     cluster_file: PathBuf,
     is_forced: bool,
+    advice: &'static AdminAdvice,
 }
 
 /// The result of a change of the members.
@@ -62,7 +63,14 @@ pub fn admin_of_client(
     config: ClientConfig,
     cluster_file: PathBuf,
 ) -> ClusterAdmin {
-    ClusterAdmin { client, config, network: Network::default(), cluster_file, is_forced: false }
+    ClusterAdmin {
+        client,
+        config,
+        network: Network::default(),
+        cluster_file,
+        is_forced: false,
+        advice: &AdminAdvice::OPTIONS,
+    }
 }
 
 /// The authority in the folder of a cluster file.
@@ -90,7 +98,7 @@ impl ClusterAdmin {
         add_member_addresses(&client, from, &addresses);
         let client = client.with_adaptive_timeout(ClientConfig::TIMEOUT_ROUND_TRIPS);
         let admin = admin_of_client(client, config, cluster_file.to_owned());
-        Ok(ClusterAdmin { network: node.network.clone(), ..admin })
+        Ok(ClusterAdmin { network: node.network.clone(), advice: &AdminAdvice::METHODS, ..admin })
     }
 
     /// Makes changes even if nodes do not answer or lag, so that they may stop the cluster.
@@ -177,7 +185,7 @@ impl ClusterAdmin {
             }
             Err(error) => format!("cannot tell whether node {} has caught up: {error}", node.0),
         };
-        Err(AdminError::TryAgain(format!("{text}: try again later, or use --force")))
+        Err(AdminError::TryAgain(format!("{text}: try again later, or {}", self.advice.force)))
     }
 
     /// Fails if the node does not answer at the new address, which may be mistyped.
@@ -187,7 +195,7 @@ impl ClusterAdmin {
         let client = Client::new_on(config, &self.network)?;
         let answer = client.status(node).await;
         client.close().await;
-        let advice = "start the node at its new address first, or use --force";
+        let advice = format!("start the node at its new address first, or {}", self.advice.force);
         answer.map(drop).map_err(|cause| AdminError::advised(advice, cause))
     }
 

@@ -3,7 +3,7 @@
 
 pub(crate) mod backup;
 pub(crate) mod download;
-mod error;
+pub(crate) mod error;
 pub(crate) mod manifest;
 pub(crate) mod members;
 pub(crate) mod snapshot;

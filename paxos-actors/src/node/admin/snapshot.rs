@@ -8,7 +8,7 @@ use paxos_net::Client;
 use paxos_net::internal::measured_timeout;
 use tokio::time::{Instant, sleep};
 
-use super::error::AdminError;
+use super::error::{AdminAdvice, AdminError};
 
 /// The interval between two checks whether a node has saved its snapshot.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -24,6 +24,9 @@ pub trait CopyListener: Send + Sync {
     /// A step with this many bytes begins. It ends when the result is dropped, which gets the size
     /// of each part until then.
     fn begin_step(&self, step: String, total: Option<u64>) -> Box<dyn Fn(usize) + Send>;
+
+    /// The words for the advice in errors.
+    fn advice(&self) -> &'static AdminAdvice;
 }
 
 /// Waits until a node has applied every slot below `end`, makes it save a snapshot of them, and
@@ -83,7 +86,7 @@ pub async fn save_snapshot(
             let alarms = alarms_of(client, node).await;
             let why = match report.status.alarms {
                 _ if !alarms.is_empty() => &alarms,
-                0 => "use a longer --timeout",
+                0 => listener.advice().longer_timeout,
                 _ => "it has raised an alarm, see its log",
             };
             let text = format!("node {} saved no snapshot in time: {why}", node.0);

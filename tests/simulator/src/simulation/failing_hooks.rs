@@ -16,7 +16,7 @@ const ONE_IN: u64 = 20;
 /// It is shorter than the time for a correction, so that some retries fail too.
 const FIRST_WAIT: Duration = Duration::from_millis(200);
 
-/// For each slot that a node has learned, the last program whose hook fails in it, if any.
+/// For each slot that a node has learned, the last program with a hook that fails in it.
 #[derive(Debug, Default)]
 pub(super) struct HookDefects(BTreeMap<Slot, Option<u64>>);
 

@@ -136,7 +136,6 @@ async fn run<S: Counting>(drops: u64) -> Outcome {
     for node in &nodes {
         node.stop().await;
     }
-    println!("after {WARM_UP_DROPS} drops: {early:?}\nafter {drops} drops: {late:?}");
     if late.has_grown_from(&early) {
         return Err("the process has grown".into());
     }
@@ -166,6 +165,9 @@ async fn drop_commands<S: Counting>(
         // A node that still starts has further threads and buffers.
         let has_goal = |watched: &AtomicU64| watched.load(Ordering::Relaxed) >= goal;
         until("all nodes are back", || progress.watched.iter().all(has_goal)).await?;
+        if count % WARM_UP_DROPS == 0 {
+            println!("after {count} drops: {:?}", ProcessSize::now()?);
+        }
         if count == WARM_UP_DROPS {
             early = Some(ProcessSize::now()?);
         }
