@@ -2,6 +2,10 @@
 
 pub use crate::ancestry::lineage::Descent;
 pub use crate::cluster::evidence::{ClusterEvidence, NodeCondition};
+pub use crate::cluster::formation::{
+    FoundingRounds, formed_membership, founding_membership, is_forming, refuses_clients,
+    works_without_listed,
+};
 pub use crate::drops::gate::{DropGate, GateDecision, GateOptions};
 pub use crate::drops::output::{DropOutput, DropStatus, HookWait, SlotWait};
 pub use crate::drops::stored::{DropLedger, FoundNote, SlotAttempt, SlotNote};

@@ -23,7 +23,7 @@
 //!
 //! This crate carries the messages of `paxos-core` and never interprets them. It passes received
 //! messages to a [`Service`], which must return at once. Outgoing messages enter bounded queues
-//! that never block. There is no plaintext mode, no discovery, and no retransmission beyond that of
+//! that never block. There is no plaintext mode, and no retransmission beyond that of
 //! QUIC: a message to an unreachable peer is dropped and counted, since the protocol repeats
 //! everything that matters.
 //!

@@ -51,7 +51,8 @@ pub struct Membership {
     /// The limits of client sessions.
     pub sessions: SessionLimits,
     /// The minimum number of replicas with a synced snapshot before a witness trims its log.
-    /// [`Membership::has_enough_snapshots`] may require more.
+    /// [`Membership::has_enough_snapshots`] may require more. In a cluster that a list of peers
+    /// has founded, the value 0 means that it is still forming, and refuses clients.
     pub snapshot_replicas: u64,
 }
 

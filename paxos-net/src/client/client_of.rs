@@ -59,6 +59,14 @@ impl<S: StateMachine> ClientOf<S> {
         Ok(client.with_adaptive_timeout(ClientConfig::TIMEOUT_ROUND_TRIPS))
     }
 
+    /// Creates a client from `PAXOS_PEERS` and `PAXOS_CREDENTIAL`: see [`Client::from_env`].
+    ///
+    /// # Errors
+    /// Those of [`Client::from_env`], and [`ClientError::OtherService`].
+    pub async fn from_env() -> Result<Self, ClientError> {
+        Client::from_env().await?.typed()
+    }
+
     /// See [`Client::with_timeout`].
     #[must_use]
     pub fn with_timeout(self, timeout: Duration) -> Self {

@@ -12,6 +12,7 @@ mod cluster;
 mod cluster_file;
 mod cluster_status;
 mod delays;
+pub(crate) mod discovery;
 pub(crate) mod drops;
 pub(crate) mod error;
 mod event_stream;
@@ -26,6 +27,7 @@ mod nodes;
 mod observer;
 mod overview;
 pub(crate) mod pace;
+mod peer_access;
 mod pool;
 mod read;
 mod rejoin;
@@ -52,6 +54,7 @@ use paxos_core::{
     ClusterId, IdempotencyKey, NodeId, Operation, Outcome, ReadLevel, Rejection, SessionId, Slot,
 };
 use quinn::TokioRuntime;
+use quinn::crypto::rustls::QuicClientConfig;
 use tokio::sync::Semaphore;
 use tokio::task::{JoinSet, yield_now};
 use tokio::time::{Instant, timeout};
@@ -84,6 +87,7 @@ pub use self::lease::LeaseStatus;
 pub use self::local::LocalNode;
 pub use self::observer::ClusterObserver;
 pub use self::overview::Overview;
+pub use self::peer_access::PeerAccess;
 pub use self::read::{Read, ReadSource};
 pub use self::rejoin::RejoinPlan;
 pub use self::watcher::{Watched, Watcher};
@@ -249,7 +253,7 @@ impl Client {
         let wrong = ClientError::Configuration;
         let cluster = config.cluster;
         let identity = config.credentials.identity();
-        if identity.cluster != cluster {
+        if !identity.belongs_to(cluster) {
             return Err(ClientError::Certificate(format!(
                 "it is for cluster {}, but the cluster file is for {cluster}",
                 identity.cluster
@@ -262,8 +266,7 @@ impl Client {
             })
         });
         let via = local.as_ref().map(LocalNode::node).or(via.transpose()?);
-        let quic =
-            bind(network).map_err(|error| wrong(format!("cannot open a UDP socket: {error}")))?;
+        let quic = bind(network)?;
         let dialing = tls_config(&config.credentials, config.codec, &network.entropy)
             .map_err(|error| wrong(error.to_string()))?;
         let credentials = config.credentials;
@@ -608,21 +611,27 @@ fn tls_config(
     codec: Codec,
     entropy: &Entropy,
 ) -> Result<DialConfig, TlsError> {
-    let crypto = tls::dialing(credentials, Protocol::Client.alpn(codec))?;
-    let mut config = quinn::ClientConfig::new(Arc::new(crypto));
+    Ok(dial_config(tls::dialing(credentials, Protocol::Client.alpn(codec))?, entropy))
+}
+
+fn dial_config(tls: QuicClientConfig, entropy: &Entropy) -> DialConfig {
+    let mut config = quinn::ClientConfig::new(Arc::new(tls));
     seed_first_ids(&mut config, entropy);
-    Ok(DialConfig::new(config, || Limits::default().client()))
+    DialConfig::new(config, || Limits::default().client())
 }
 
 /// Binds a socket for IPv6 and IPv4, or for IPv4 alone if that fails.
-fn bind(network: &Network) -> std::io::Result<quinn::Endpoint> {
+fn bind(network: &Network) -> Result<quinn::Endpoint, ClientError> {
+    let failed = |error| ClientError::Configuration(format!("cannot open a UDP socket: {error}"));
     let both = SocketAddr::from((Ipv6Addr::UNSPECIFIED, 0));
     let ipv4 = SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0));
-    let socket = network.sockets.open(both).or_else(|_| network.sockets.open(ipv4))?;
+    let socket =
+        network.sockets.open(both).or_else(|_| network.sockets.open(ipv4)).map_err(failed)?;
     let mut config = quinn::EndpointConfig::default();
     // A client has no earlier connections, so any suffix will do.
     seed_endpoint(&mut config, &network.entropy, 0);
     quinn::Endpoint::new_with_abstract_socket(config, None, socket, Arc::new(TokioRuntime))
+        .map_err(failed)
 }
 
 /// A command that has already run gets the same rejection if its reply is no longer stored.

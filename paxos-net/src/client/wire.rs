@@ -186,7 +186,7 @@ impl Dialer {
     }
 }
 
-async fn handshake(
+pub(super) async fn handshake(
     connection: &Connection,
     codec: Codec,
     address: &str,

@@ -8,6 +8,7 @@ use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use paxos_core::{ClusterId, NodeId, Synced};
+use quinn::AsyncUdpSocket;
 use quinn_proto::HashedConnectionIdGenerator;
 use ring::hmac;
 use thiserror::Error;
@@ -161,12 +162,7 @@ impl Endpoint {
     ) -> Result<Self, BindError> {
         let address = config.bind;
         let congestion = options.congestion_control;
-        let open = || network.sockets.open_with_buffers(address, options.socket_buffer_bytes);
-        let socket = retry_while_in_use(open).map_err(|error| match error.kind() {
-            io::ErrorKind::AddrInUse => BindError::InUse { address },
-            io::ErrorKind::AddrNotAvailable => BindError::OtherHost { address },
-            _ => BindError::Io { address, error },
-        })?;
+        let socket = open_socket(address, network, options.socket_buffer_bytes)?;
         let found = config.credentials.identity();
         let wanted = Identity::peer(config.cluster, config.node);
         if *found != wanted {
@@ -221,10 +217,27 @@ impl Endpoint {
     }
 }
 
+pub(super) fn open_socket(
+    address: SocketAddr,
+    network: &Network,
+    buffer_bytes: usize,
+) -> Result<Arc<dyn AsyncUdpSocket>, BindError> {
+    let open = || network.sockets.open_with_buffers(address, buffer_bytes);
+    retry_while_in_use(open).map_err(|error| match error.kind() {
+        io::ErrorKind::AddrInUse => BindError::InUse { address },
+        io::ErrorKind::AddrNotAvailable => BindError::OtherHost { address },
+        _ => BindError::Io { address, error },
+    })
+}
+
 /// The QUIC configuration, with keys derived from the node's private key. After a restart, the node
 /// recognises connections of its previous run and resets them immediately, so that the other ends
 /// need not wait for their idle timeout.
-fn endpoint_config(secret: &[u8], node: NodeId, entropy: &Entropy) -> quinn::EndpointConfig {
+pub(super) fn endpoint_config(
+    secret: &[u8],
+    node: NodeId,
+    entropy: &Entropy,
+) -> quinn::EndpointConfig {
     let root = hmac::Key::new(hmac::HMAC_SHA256, secret);
     let derive = |label: &[u8]| hmac::sign(&root, label);
     let reset = hmac::Key::new(hmac::HMAC_SHA256, derive(b"paxos stateless reset").as_ref());

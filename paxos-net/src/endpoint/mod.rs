@@ -1,20 +1,23 @@
 //! The network endpoint of a node: one UDP port for connections to and from peers and clients.
 //!
 //! In the source, `bind.rs` creates the endpoint, `dial/` connects to peers, `accept/` serves
-//! incoming connections, and `state/` holds what their tasks share.
+//! incoming connections, and `state/` holds what their tasks share. `waiting.rs` has the port of a
+//! node without a cluster.
 
 mod accept;
 mod bind;
 pub(crate) mod dial;
 mod driver;
 pub(crate) mod state;
+pub(crate) mod waiting;
 
 use std::io;
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use paxos_core::NodeId;
+use quinn::AsyncUdpSocket;
 use tokio::time::{sleep, timeout};
 
 use self::dial::link::{AddressSource, Link, Links};
@@ -86,14 +89,18 @@ impl Endpoint {
         }
         let socket = self.shared.socket.lock().clone();
         drop(self);
-        let released = async {
-            while socket.strong_count() > 0 {
-                sleep(PORT_CHECK_INTERVAL).await;
-            }
-        };
-        // Another task may still hold the socket. The port is free once it is dropped.
-        timeout(CLOSE_TIMEOUT, released).await.ok();
+        port_released(socket).await;
     }
+}
+
+/// Another task may still hold a socket. Its port is free once it is dropped.
+async fn port_released(socket: Weak<dyn AsyncUdpSocket>) {
+    let released = async {
+        while socket.strong_count() > 0 {
+            sleep(PORT_CHECK_INTERVAL).await;
+        }
+    };
+    timeout(CLOSE_TIMEOUT, released).await.ok();
 }
 
 impl Drop for Endpoint {

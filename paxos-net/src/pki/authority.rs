@@ -52,11 +52,13 @@ pub struct Authority {
     /// Newest first.
     signers: Vec<Signer>,
     revoked: BTreeSet<Serial>,
+    /// How long before their creation its certificates become valid.
+    backdate: Duration,
 }
 
-struct Signer {
-    certificate: CertificateDer<'static>,
-    issuer: Issuer<'static, KeyPair>,
+pub(super) struct Signer {
+    pub(super) certificate: CertificateDer<'static>,
+    pub(super) issuer: Issuer<'static, KeyPair>,
 }
 
 impl Authority {
@@ -73,7 +75,15 @@ impl Authority {
     /// # Errors
     /// [`CertsError::Making`] if the system provides no randomness.
     pub fn create_with(cluster: ClusterId, keys: KeyKind) -> Result<Self, CertsError> {
-        Ok(Authority { signers: vec![Signer::create(cluster, keys)?], revoked: BTreeSet::new() })
+        Ok(Self::of_signers(vec![Signer::create(cluster, keys)?], BTreeSet::new(), BACKDATE))
+    }
+
+    pub(super) fn of_signers(
+        signers: Vec<Signer>,
+        revoked: BTreeSet<Serial>,
+        backdate: Duration,
+    ) -> Self {
+        Authority { signers, revoked, backdate }
     }
 
     /// Reads a saved authority.
@@ -105,7 +115,7 @@ impl Authority {
         for list in CertificateRevocationListDer::pem_slice_iter(trusted) {
             revoked.extend(credentials::revoked(&list.map_err(|error| error.to_string())?)?);
         }
-        Ok(Authority { signers, revoked })
+        Ok(Self::of_signers(signers, revoked, BACKDATE))
     }
 
     /// Writes the certificate and the key to a folder that only its owner can access.
@@ -170,7 +180,17 @@ impl Authority {
         names: &[HostName],
     ) -> Result<Leaf, CertsError> {
         let key = KeyPair::generate_for(self.issuer().key().algorithm())?;
-        let certificate = self.certificate(identity, life, names, &key)?;
+        self.issue_for_key(identity, life, names, &key)
+    }
+
+    pub(super) fn issue_for_key(
+        &self,
+        identity: &Identity,
+        life: Duration,
+        names: &[HostName],
+        key: &KeyPair,
+    ) -> Result<Leaf, CertsError> {
+        let certificate = self.certificate(identity, life, names, key)?;
         Ok(Leaf { certificate, key: key.serialize_pem(), authority: self.trusted()? })
     }
 
@@ -286,7 +306,7 @@ impl Authority {
     ) -> Result<String, CertsError> {
         let uri = identity.to_string();
         uri.parse::<Identity>()?;
-        let mut params = params(life)?;
+        let mut params = params(life, self.backdate)?;
         params.distinguished_name.push(DnType::CommonName, identity.name());
         params.subject_alt_names.push(SanType::URI(uri.try_into()?));
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
@@ -306,15 +326,13 @@ impl Authority {
 
 impl Signer {
     fn create(cluster: ClusterId, keys: KeyKind) -> Result<Self, CertsError> {
-        let mut params = params(AUTHORITY_LIFE)?;
+        let mut params = params(AUTHORITY_LIFE, BACKDATE)?;
         // A cluster may have several authorities over time, and they need different names.
         // Otherwise a certificate would be checked against the wrong authority and reported as
         // forged, not as unknown.
         let tag = getrandom::u32().map_err(|_| rcgen::Error::RingUnspecified)?;
         let name = format!("paxos cluster {cluster} authority {tag:08x}");
-        params.distinguished_name.push(DnType::CommonName, name);
-        params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
-        params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+        describe_authority(&mut params, name);
         let key = KeyPair::generate_for(match keys {
             KeyKind::EcdsaP256 => &PKCS_ECDSA_P256_SHA256,
             KeyKind::Ed25519 => &PKCS_ED25519,
@@ -362,11 +380,19 @@ impl Signer {
     }
 }
 
-fn params(validity: Duration) -> Result<CertificateParams, rcgen::Error> {
+/// Makes a certificate that of an authority with this name, which can sign only leaves.
+pub(super) fn describe_authority(params: &mut CertificateParams, name: String) {
+    params.distinguished_name = rcgen::DistinguishedName::new();
+    params.distinguished_name.push(DnType::CommonName, name);
+    params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+    params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+}
+
+fn params(validity: Duration, backdate: Duration) -> Result<CertificateParams, rcgen::Error> {
     let mut params = CertificateParams::new(Vec::new())?;
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let epoch = rcgen::date_time_ymd(1970, 1, 1);
-    params.not_before = epoch + now.saturating_sub(BACKDATE);
+    params.not_before = epoch + now.saturating_sub(backdate);
     params.not_after = epoch + (now + validity);
     params.distinguished_name = rcgen::DistinguishedName::new();
     // The serial number is positive and its first byte is never 0, so that it always has the same

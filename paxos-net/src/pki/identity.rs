@@ -15,6 +15,10 @@ pub use crate::compat::in_identity::*;
 const SCHEME: &str = "paxos://";
 const NAME_MAX: usize = 64;
 
+/// In the identity of a client or an admin: any cluster that trusts the authority. Such a
+/// certificate can precede its cluster, and stays valid after a restore.
+pub const ANY_CLUSTER: ClusterId = ClusterId(0);
+
 /// The identity of a node, a client or an admin: one role in one cluster.
 ///
 /// The certificate contains it as the URI `paxos://<cluster>/<role>/<name>`. Everything that a
@@ -22,7 +26,7 @@ const NAME_MAX: usize = 64;
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Identity {
     /// The cluster. Certificates of one cluster are invalid in another one, even with the same
-    /// authority.
+    /// authority, except those of [`ANY_CLUSTER`].
     pub cluster: ClusterId,
     /// The role in the cluster.
     pub role: IdentityRole,
@@ -110,6 +114,12 @@ impl Identity {
         }
     }
 
+    /// Whether a cluster accepts this identity. A node belongs to only one cluster.
+    pub fn belongs_to(&self, cluster: ClusterId) -> bool {
+        let is_node = matches!(self.role, IdentityRole::Peer(_));
+        self.cluster == cluster || (self.cluster == ANY_CLUSTER && !is_node)
+    }
+
     /// The name to which sessions are bound, such as `client/ada`.
     pub fn name(&self) -> String {
         self.role.to_string()
@@ -191,6 +201,13 @@ mod tests {
             server_name(CLUSTER, NodeId(3)),
             "peer-3.0000000000000000000000000000feed.paxos.internal"
         );
+    }
+
+    #[test]
+    fn only_a_user_can_belong_to_any_cluster() {
+        assert!(Identity::client(ANY_CLUSTER, "ada").unwrap().belongs_to(CLUSTER));
+        assert!(!Identity::admin(ClusterId(1), "ada").unwrap().belongs_to(CLUSTER));
+        assert!(!Identity::peer(ANY_CLUSTER, NodeId(1)).belongs_to(CLUSTER));
     }
 
     #[test]

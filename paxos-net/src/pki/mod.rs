@@ -4,12 +4,21 @@
 pub mod authority;
 pub mod certs;
 pub(crate) mod chain;
+mod credential_line;
 pub mod credentials;
 pub(crate) mod host_name;
 pub mod identity;
 mod leaf;
 pub(crate) mod revocations;
+#[cfg(feature = "secret")]
+pub(crate) mod secret;
+#[cfg(feature = "secret")]
+pub(crate) mod secret_authority;
 pub(crate) mod validity;
+pub(crate) mod variables;
 
 pub use host_name::{HostName, InvalidHostName};
+#[cfg(feature = "secret")]
+pub use secret::ClusterSecret;
 pub use validity::{ExpiryWarning, Validity};
+pub use variables::{VariableError, Variables};

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use paxos_core::ClusterId;
 use rustls::client::danger::HandshakeSignatureValid;
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::server::{ClientHello, NoServerSessionStorage, ResolvesServerCert};
@@ -12,7 +13,7 @@ use rustls_pki_types::{CertificateDer, UnixTime};
 use tokio::sync::watch;
 
 use crate::pki::credentials::Credentials;
-use crate::pki::identity::Identity;
+use crate::pki::identity::{ANY_CLUSTER, Identity};
 use crate::transport::tls::{self, TlsError, Verifier};
 
 /// The certificate of an HTTPS server, and the authorities and revocations for its clients. All can
@@ -22,6 +23,7 @@ pub struct HttpsCertificate {
     current: watch::Sender<(Arc<CertifiedKey>, Verifier)>,
     /// Whether clients without a certificate may connect.
     allow_anonymous: bool,
+    cluster: ClusterId,
 }
 
 /// A connected client with a certificate, which may be revoked after the handshake.
@@ -42,7 +44,8 @@ impl HttpsCertificate {
     /// See [`TlsError`].
     pub fn new(credentials: &Credentials, allow_anonymous: bool) -> Result<Arc<Self>, TlsError> {
         let current = watch::Sender::new(load(credentials)?);
-        Ok(Arc::new(HttpsCertificate { current, allow_anonymous }))
+        let cluster = credentials.identity().cluster;
+        Ok(Arc::new(HttpsCertificate { current, allow_anonymous, cluster }))
     }
 
     /// Uses other credentials for all new connections. An [`HttpsClient`] of an open connection
@@ -70,7 +73,8 @@ impl HttpsCertificate {
         Ok(config)
     }
 
-    /// The client that has shown this certificate in its handshake. `None` if it has no identity.
+    /// The client that has shown this certificate in its handshake. `None` if it has no identity
+    /// in the cluster of the server.
     pub fn client(&self, certificate: &CertificateDer<'static>) -> Option<HttpsClient> {
         self.client_with_chain(std::slice::from_ref(certificate))
     }
@@ -80,6 +84,10 @@ impl HttpsCertificate {
     pub fn client_with_chain(&self, chain: &[CertificateDer<'static>]) -> Option<HttpsClient> {
         let (certificate, intermediates) = chain.split_first()?;
         let identity = Identity::of_certificate(certificate).ok()?;
+        // Several clusters can share an authority. A node that waits for its peers has no cluster.
+        if self.cluster != ANY_CLUSTER && !identity.belongs_to(self.cluster) {
+            return None;
+        }
         let mut server = self.current.subscribe();
         // The credentials may have been replaced during the handshake.
         server.mark_changed();
@@ -178,7 +186,7 @@ mod tests {
     use super::*;
     use crate::pki::authority::Authority;
     use crate::pki::identity::server_name;
-    use paxos_core::{ClusterId, NodeId};
+    use paxos_core::NodeId;
     use rustls::{ClientConnection, ServerConnection};
 
     const CLUSTER: ClusterId = ClusterId(0xfeed);
@@ -209,6 +217,18 @@ mod tests {
             client.process_new_packets()?;
         }
         Ok(client.peer_certificates().unwrap()[0].clone().into_owned())
+    }
+
+    #[test]
+    fn a_user_of_another_cluster_with_the_same_authority_has_no_identity() {
+        let authority = Authority::create(CLUSTER).unwrap();
+        let node = credentials(&authority, &Identity::peer(CLUSTER, NodeId(1)));
+        let server = HttpsCertificate::new(&node, false).unwrap();
+        let is_known = |cluster| {
+            let user = credentials(&authority, &Identity::client(cluster, "ada").unwrap());
+            server.client(&user.chain()[0]).is_some()
+        };
+        assert_eq!([CLUSTER, ANY_CLUSTER, ClusterId(1)].map(is_known), [true, true, false]);
     }
 
     #[test]

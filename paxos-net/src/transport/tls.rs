@@ -2,11 +2,12 @@
 
 mod verifier;
 
+use std::any::Any;
 use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
+use quinn::crypto::rustls::{HandshakeData, QuicClientConfig, QuicServerConfig};
 use rustls::client::Resumption;
 use rustls::crypto::CryptoProvider;
 use rustls::server::danger::ClientCertVerifier;
@@ -21,7 +22,8 @@ use crate::pki::chain::Certificate;
 use crate::pki::credentials::{Credentials, ring_provider};
 use crate::pki::identity::{Identity, IdentityRole};
 use crate::transport::tls::verifier::ChainVerifier;
-use crate::wire::codec::{ALPNS, Protocol};
+use crate::wire::codec::{ALPNS, Codec, Protocol};
+use crate::wire::discovery::DISCOVERY_ALPN;
 
 /// Why credentials cannot be used for TLS.
 #[derive(Debug, Error)]
@@ -51,12 +53,35 @@ pub(crate) fn dialing(
     Ok(client_config(credentials, alpn)?.try_into()?)
 }
 
+/// The configuration of a node that waits for its peers. It completes a handshake only to answer
+/// a discovery, but must learn what the other end has asked for.
+pub(crate) fn waiting(credentials: &Credentials) -> Result<QuicServerConfig, TlsError> {
+    let mut config = server_config(credentials)?;
+    config.alpn_protocols.insert(0, DISCOVERY_ALPN.into());
+    Ok(config.try_into()?)
+}
+
+/// The configuration of a discovery, which accepts any node of a trusted authority. A member
+/// chooses the protocol of clients, and a node that waits chooses the other one.
+pub(crate) fn discovering(credentials: &Credentials) -> Result<QuicClientConfig, TlsError> {
+    let mut config = client_config(credentials, Protocol::Client.alpn(Codec::Binary))?;
+    config.alpn_protocols.push(DISCOVERY_ALPN.into());
+    let verifier = chain_verifier(credentials)?.for_any_node();
+    config.dangerous().set_certificate_verifier(Arc::new(verifier));
+    Ok(config.try_into()?)
+}
+
+/// The protocol name that a handshake has chosen.
+pub(crate) fn alpn_of(handshake_data: Box<dyn Any>) -> Option<Vec<u8>> {
+    handshake_data.downcast::<HandshakeData>().ok()?.protocol
+}
+
 /// Not the default provider of the process, because another library may have set it.
 pub(crate) fn provider() -> Arc<CryptoProvider> {
     Arc::new(ring_provider())
 }
 
-fn chain_verifier(credentials: &Credentials) -> Result<Arc<ChainVerifier>, TlsError> {
+fn chain_verifier(credentials: &Credentials) -> Result<ChainVerifier, TlsError> {
     // rustls refuses invalid authorities, and the lists that would be misread: those with only the
     // changes to another list, and those with entries of other issuers.
     let mut roots = RootCertStore::empty();
@@ -66,7 +91,7 @@ fn chain_verifier(credentials: &Credentials) -> Result<Arc<ChainVerifier>, TlsEr
     WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider())
         .with_crls(credentials.revocations().to_vec())
         .build()?;
-    Ok(Arc::new(ChainVerifier::new(credentials, provider())?))
+    Ok(ChainVerifier::new(credentials, provider())?)
 }
 
 /// Verifies the certificates of other nodes and of clients.
@@ -74,8 +99,7 @@ pub(crate) type Verifier = Arc<dyn ClientCertVerifier>;
 
 /// The verifier for the authorities and revocations in these credentials.
 pub(crate) fn verifier(credentials: &Credentials) -> Result<Verifier, TlsError> {
-    let verifier: Verifier = chain_verifier(credentials)?;
-    Ok(verifier)
+    Ok(Arc::new(chain_verifier(credentials)?))
 }
 
 /// Returns when the certificate of an open connection is not trusted any more. `verifiers` must be
@@ -131,7 +155,7 @@ pub(crate) fn client_config(
     let mut config = ClientConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&TLS13])?
         .dangerous()
-        .with_custom_certificate_verifier(chain_verifier(credentials)?)
+        .with_custom_certificate_verifier(Arc::new(chain_verifier(credentials)?))
         .with_client_auth_cert(credentials.chain().to_vec(), credentials.key().clone_key())?;
     config.alpn_protocols = vec![alpn.as_bytes().to_vec()];
     config.enable_early_data = false;

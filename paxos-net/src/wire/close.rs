@@ -90,6 +90,9 @@ pub(crate) fn describe(error: &ConnectionError) -> String {
         {
             "the node is stopping, or has too many new connections: try again".to_owned()
         }
+        _ if is_abandoned(error) => {
+            "the node has ended the handshake: see its log, it may wait for its peers".to_owned()
+        }
         ConnectionError::ApplicationClosed(close) => {
             let text = String::from_utf8_lossy(&close.reason);
             format!("closed by the other side: {text} (code {})", close.error_code)

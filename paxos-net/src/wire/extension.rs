@@ -19,6 +19,7 @@ use serde::{Deserialize, Serialize};
 use crate::pki::validity::Validity;
 use crate::wire::backup::{BackupCondition, BackupProgress, LogPage, LogPageFrame, LogPageRequest};
 use crate::wire::codec::Codec;
+use crate::wire::discovery::PeerDetails;
 use crate::wire::drops::{DroppedCommands, FailurePage};
 use crate::wire::finding::HealthFinding;
 use crate::wire::protocol::{NodeReport, Refused};
@@ -212,6 +213,9 @@ pub struct NodeDetails {
     /// 0.5.0.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub validities: Vec<Validity>,
+    /// `None` if it has started from a cluster file.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub formation: Option<PeerDetails>,
 }
 
 /// How many commands a node applies, and how long they take.
@@ -272,6 +276,7 @@ impl NodeDetails {
             since_hold: None,
             uptime: None,
             validities: Vec::new(),
+            formation: None,
         }
     }
 

@@ -145,6 +145,8 @@ pub enum Symptom {
     AwaitsVerdict,
     /// A hook of the service keeps failing, or its deadline stays in the past.
     HookFails,
+    /// The cluster is new, and refuses clients until all its listed peers vote.
+    Forming,
     /// A symptom of a later release.
     #[serde(other)]
     Other,
@@ -208,6 +210,7 @@ impl Symptom {
         Self::WrongDate,
         Self::AwaitsVerdict,
         Self::HookFails,
+        Self::Forming,
     ];
 
     fn severity(self) -> Severity {
@@ -219,7 +222,7 @@ impl Symptom {
             | HookFails | Other => Severity::Fault,
             DiskStalled | DiskFull | Behind | Starting => Severity::Unreliable,
             Down | Forked | DiskHung | CutOff | NoLeader | Rejoining | FarBehind | FormerLife
-            | AwaitsVerdict => Severity::Unready,
+            | AwaitsVerdict | Forming => Severity::Unready,
             Blocked => Severity::Stuck,
         }
     }

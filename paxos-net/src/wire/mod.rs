@@ -4,18 +4,22 @@
 pub(crate) mod backup;
 pub(crate) mod close;
 pub mod codec;
+pub(crate) mod discovery;
 pub(crate) mod drops;
 pub(crate) mod extension;
 pub(crate) mod finding;
 pub mod frame;
 mod large_frames;
+mod peer_list;
 pub mod protocol;
 pub(crate) mod receipts;
 
 pub use backup::{BackupCondition, BackupProgress, LogPage, LogPageRequest};
+pub use discovery::PeerDetails;
 pub use drops::{DroppedCommand, DroppedCommands, FailedCommand};
 pub use extension::{
     CommandRate, ExtendedCall, ExtendedResponse, HeartbeatPage, NetworkDetails, NodeDetails,
     ReceivedHeartbeat, Versions,
 };
 pub use finding::{CatchUpProgress, CatchUpStep, HealthFinding, Severity, Symptom};
+pub use peer_list::PeerList;

@@ -144,6 +144,7 @@ fn code_that_runs_in_virtual_time_depends_on_no_real_clock_or_randomness() {
         "client/cluster_status.rs",
         "client/health/node.rs",
         "pki/authority.rs",
+        "pki/secret_authority.rs",
         "transport/tls.rs",
     ];
     let sources = ["SystemTime::now", "UNIX_EPOCH.elapsed", "UnixTime::now", "getrandom::"];

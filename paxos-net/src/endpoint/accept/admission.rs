@@ -3,7 +3,6 @@
 use std::future::pending;
 use std::sync::Arc;
 
-use quinn::crypto::rustls::HandshakeData;
 use quinn::{Connection, Incoming};
 use tokio::time::{Instant, timeout_at};
 use tracing::debug;
@@ -116,11 +115,10 @@ fn check_role(
 ) -> Result<(Protocol, Codec, IdentityRole), Close> {
     let (protocol, codec) = connection
         .handshake_data()
-        .and_then(|data| data.downcast::<HandshakeData>().ok())
-        .and_then(|data| Protocol::of_alpn(&data.protocol?))
+        .and_then(|data| Protocol::of_alpn(&tls::alpn_of(data)?))
         .ok_or(Close::ROLE)?;
     let identity = tls::identity_of(connection).ok_or(Close::NO_IDENTITY)?;
-    if identity.cluster != shared.hello.cluster {
+    if !identity.belongs_to(shared.hello.cluster) {
         return Err(Close::FOREIGN);
     }
     if !tls::allows(protocol, &identity.role) {

@@ -3,6 +3,7 @@
 use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
+use quinn::crypto::rustls::QuicServerConfig;
 use quinn::{ClientConfig, ServerConfig};
 use tokio::sync::watch;
 
@@ -101,13 +102,22 @@ pub(crate) fn tls_configs(
     congestion: CongestionControl,
     entropy: &Entropy,
 ) -> Result<(ServerConfig, DialConfig), TlsError> {
-    let listening = AuthenticFirstPackets(Arc::new(tls::listening(credentials)?));
-    let mut server = ServerConfig::with_crypto(Arc::new(listening));
-    server.time_source(Arc::new(TokenClock::new()));
-    seed_tokens(&mut server, entropy);
-    limits.apply(&mut server, congestion);
+    let server = server_config(tls::listening(credentials)?, limits, congestion, entropy);
     let alpn = Protocol::Peer.alpn(codec);
     let mut dialing = ClientConfig::new(Arc::new(tls::dialing(credentials, alpn)?));
     seed_first_ids(&mut dialing, entropy);
     Ok((server, DialConfig::new(dialing, || limits.link(congestion))))
+}
+
+pub(crate) fn server_config(
+    tls: QuicServerConfig,
+    limits: &Limits,
+    congestion: CongestionControl,
+    entropy: &Entropy,
+) -> ServerConfig {
+    let mut server = ServerConfig::with_crypto(Arc::new(AuthenticFirstPackets(Arc::new(tls))));
+    server.time_source(Arc::new(TokenClock::new()));
+    seed_tokens(&mut server, entropy);
+    limits.apply(&mut server, congestion);
+    server
 }

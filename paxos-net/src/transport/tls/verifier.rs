@@ -32,6 +32,8 @@ pub(super) struct ChainVerifier {
     /// continues with its old file.
     clients: Option<Arc<dyn ClientCertVerifier>>,
     algorithms: WebPkiSupportedAlgorithms,
+    /// False if the caller does not know yet which node has an address.
+    checks_name: bool,
 }
 
 impl ChainVerifier {
@@ -53,7 +55,18 @@ impl ChainVerifier {
         let algorithms = provider.signature_verification_algorithms;
         let clients = WebPkiClientVerifier::builder_with_provider(anchors.clone(), provider);
         let clients = if anchors.is_empty() { None } else { Some(clients.build()?) };
-        Ok(ChainVerifier { revocations, authorities, anchors, clients, algorithms })
+        Ok(ChainVerifier {
+            revocations,
+            authorities,
+            anchors,
+            clients,
+            algorithms,
+            checks_name: true,
+        })
+    }
+
+    pub(super) fn for_any_node(self) -> Self {
+        ChainVerifier { checks_name: false, ..self }
     }
 
     /// The intermediates that are not revoked, or an error if the certificate depends on a revoked
@@ -136,7 +149,9 @@ impl ServerCertVerifier for ChainVerifier {
             now,
             self.algorithms.all,
         )?;
-        verify_server_name(&parsed, name)?;
+        if self.checks_name {
+            verify_server_name(&parsed, name)?;
+        }
         Ok(ServerCertVerified::assertion())
     }
 

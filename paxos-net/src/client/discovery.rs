@@ -1,0 +1,214 @@
+//! Asks an address which node of which cluster it is.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use paxos_core::encoding::marks::printable;
+use paxos_core::{ClusterId, NodeId};
+use quinn::Connection;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep, timeout_at};
+
+use super::error::ClientError;
+use super::wire::handshake;
+use super::{bind, dial_config};
+use crate::pki::credentials::Credentials;
+use crate::pki::identity::{ANY_CLUSTER, Identity};
+use crate::transport::dial::{self, DialError};
+use crate::transport::network::{Network, Sockets};
+use crate::transport::packets::DialConfig;
+use crate::transport::tls;
+use crate::wire::close::Close;
+use crate::wire::codec::Codec;
+use crate::wire::discovery::{ANSWER_BYTES_MAX, DISCOVERY_ALPN, WaitingPeer};
+
+/// Time limit for the answer of one address.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// While an address is silent, a further handshake begins at this interval. QUIC repeats the first
+/// packet ever more rarely, and would notice a late host only after seconds.
+const ATTEMPT_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Asks addresses with one socket and one certificate.
+#[derive(Clone)]
+pub struct Discovery {
+    quic: quinn::Endpoint,
+    config: DialConfig,
+    sockets: Arc<dyn Sockets>,
+}
+
+/// What runs at an address.
+#[derive(Clone, Debug)]
+pub enum PeerAnswer {
+    /// A node with the data of a cluster.
+    Member(FoundMember),
+    /// A node that has yet to found or join one.
+    Waiting(WaitingPeer),
+}
+
+/// A running node, and its cluster.
+#[derive(Clone, Debug)]
+pub struct FoundMember {
+    /// Its cluster.
+    pub cluster: ClusterId,
+    /// Its id.
+    pub node: NodeId,
+    /// The service of the cluster.
+    pub service: String,
+    /// The members that it knows. Its own address is the one at which it has answered.
+    pub nodes: BTreeMap<NodeId, String>,
+}
+
+/// The answer of each address, or why there is none.
+pub type PeerAnswers = BTreeMap<String, Result<PeerAnswer, DialError>>;
+
+impl FoundMember {
+    /// The nodes of its cluster according to all answers. A member that has answered is at that
+    /// address, even if the others still know an older one.
+    pub fn addresses_in(&self, answers: &PeerAnswers) -> BTreeMap<NodeId, String> {
+        let mut reported = BTreeMap::new();
+        let mut answered = BTreeMap::new();
+        for (address, answer) in answers {
+            if let Ok(PeerAnswer::Member(member)) = answer
+                && member.cluster == self.cluster
+            {
+                reported.extend(member.nodes.clone());
+                answered.insert(member.node, address.clone());
+            }
+        }
+        reported.extend(answered);
+        reported
+    }
+}
+
+impl Discovery {
+    /// Must be called within a tokio runtime.
+    ///
+    /// # Errors
+    /// [`ClientError::Configuration`] if there is no socket, or if the certificate is unusable.
+    pub fn new(credentials: &Credentials, network: &Network) -> Result<Self, ClientError> {
+        let tls = tls::discovering(credentials)
+            .map_err(|error| ClientError::Configuration(error.to_string()))?;
+        let config = dial_config(tls, &network.entropy);
+        Ok(Discovery { quic: bind(network)?, config, sockets: network.sockets.clone() })
+    }
+
+    /// Asks all addresses at once, until the deadline. Once `patience_after` returns a time for an
+    /// answer, the other addresses have only that long.
+    pub async fn ask_all(
+        &self,
+        addresses: impl IntoIterator<Item = String>,
+        deadline: Option<Instant>,
+        patience_after: impl Fn(&PeerAnswer) -> Option<Duration>,
+    ) -> PeerAnswers {
+        let mut deadline = deadline.unwrap_or_else(|| Instant::now() + ANSWER_TIMEOUT);
+        let mut answers = PeerAnswers::new();
+        let mut asking = JoinSet::new();
+        for address in addresses {
+            let silent = DialError::Silent { address: address.clone() };
+            if answers.insert(address.clone(), Err(silent)).is_none() {
+                let discovery = self.clone();
+                asking.spawn(async move { (discovery.ask(&address, deadline).await, address) });
+            }
+        }
+        while let Ok(Some(joined)) = timeout_at(deadline, asking.join_next()).await {
+            let Ok((answer, address)) = joined else { continue };
+            if let Some(patience) = answer.as_ref().ok().and_then(&patience_after) {
+                deadline = deadline.min(Instant::now() + patience);
+            }
+            answers.insert(address, answer);
+        }
+        answers
+    }
+
+    /// Returns the result of the first attempt that ends.
+    async fn ask(&self, address: &str, deadline: Instant) -> Result<PeerAnswer, DialError> {
+        let mut attempts = JoinSet::new();
+        loop {
+            attempts.spawn(self.clone().attempt(address.to_owned(), deadline));
+            tokio::select! {
+                biased;
+                Some(Ok(answer)) = attempts.join_next() => return answer,
+                () = sleep(ATTEMPT_INTERVAL) => {}
+            }
+            // The first attempt continues, because the link may only be slow.
+            if attempts.len() as u32 * ATTEMPT_INTERVAL >= ANSWER_TIMEOUT {
+                return Err(DialError::Silent { address: address.to_owned() });
+            }
+        }
+    }
+
+    async fn attempt(self, address: String, deadline: Instant) -> Result<PeerAnswer, DialError> {
+        let Discovery { quic, config, sockets } = self;
+        let addresses = [address.clone()];
+        let connection =
+            dial::connect(&quic, &sockets, config, ANY_CLUSTER, NodeId(0), &addresses, deadline)
+                .await?;
+        let alpn = connection.handshake_data().and_then(tls::alpn_of);
+        let answer = if alpn.as_deref() == Some(DISCOVERY_ALPN.as_bytes()) {
+            read_wait(&connection, &address).await.map(PeerAnswer::Waiting)
+        } else {
+            read_member(&connection, address).await.map(PeerAnswer::Member)
+        };
+        Close::DONE.apply(&connection);
+        answer
+    }
+}
+
+/// The certificate proves the ids.
+async fn read_member(connection: &Connection, address: String) -> Result<FoundMember, DialError> {
+    let (_, _, welcome) = handshake(connection, Codec::Binary, &address, None).await?;
+    if tls::identity_of(connection) != Some(Identity::peer(welcome.cluster, welcome.node)) {
+        return Err(DialError::Certificate("it has the certificate of another node".to_owned()));
+    }
+    let mut nodes = welcome.addresses;
+    nodes.insert(welcome.node, address);
+    Ok(FoundMember {
+        cluster: welcome.cluster,
+        node: welcome.node,
+        service: welcome.service,
+        nodes,
+    })
+}
+
+async fn read_wait(connection: &Connection, address: &str) -> Result<WaitingPeer, DialError> {
+    let lost = |error| DialError::from_connection(&error, address);
+    let (mut question, mut answer) = connection.open_bi().await.map_err(lost)?;
+    question.finish().ok();
+    let text = answer.read_to_end(ANSWER_BYTES_MAX).await.map_err(|error| {
+        connection.close_reason().map_or_else(|| DialError::Failed(error.to_string()), lost)
+    })?;
+    serde_json::from_slice(&text).map_err(|error| DialError::Failed(printable(error)))
+}
+
+/// Why an address has given no answer, in the terms of the peers and the secret.
+pub fn describe_silence(address: &str, error: &DialError) -> String {
+    match error {
+        DialError::Certificate(why) => {
+            format!("{address} has another secret, or refuses this certificate ({why})")
+        }
+        DialError::Closed { .. } => format!("no node runs at {address}"),
+        DialError::Silent { .. } | DialError::Resolve { .. } => error.to_string(),
+        _ => format!("{address}: {error}"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_address_at_which_a_member_answers_replaces_older_ones() {
+        let member = |cluster, node| {
+            let nodes = (1..=3).map(|node| (NodeId(node), format!("old-{node}:1"))).collect();
+            let service = String::new();
+            FoundMember { cluster: ClusterId(cluster), node: NodeId(node), service, nodes }
+        };
+        let answers = [(7, 1), (7, 2), (8, 3)].map(|(cluster, node)| {
+            (format!("new-{node}:1"), Ok(PeerAnswer::Member(member(cluster, node))))
+        });
+        let addresses = member(7, 1).addresses_in(&answers.into());
+        assert!(addresses.values().eq(["new-1:1", "new-2:1", "old-3:1"]));
+    }
+}

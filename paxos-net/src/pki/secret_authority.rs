@@ -1,0 +1,219 @@
+//! The certificate authority that each host derives from the secret of its cluster.
+//!
+//! Invariant: a secret gives the same key and the same certificate in every release.
+
+use std::collections::BTreeSet;
+use std::fs::{self, Permissions};
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
+use std::time::{Duration, SystemTime};
+
+use p256::ecdsa::signature::Signer as _;
+use p256::pkcs8::EncodePrivateKey;
+use rcgen::{CertificateParams, Issuer, KeyPair, PublicKeyData, SerialNumber, SignatureAlgorithm};
+use ring::digest::{SHA256, digest};
+use ring::hmac;
+
+use crate::pki::authority::{Authority, KeyKind, Signer, describe_authority};
+use crate::pki::certs::{self, CertsError};
+use crate::pki::credentials::{Credentials, Serial};
+use crate::pki::host_name::HostName;
+use crate::pki::identity::Identity;
+use crate::pki::leaf::{AUTHORITY_FILE, CERTIFICATE_FILE, KEY_FILE, Leaf};
+
+pub(super) type SecretBytes = [u8; 32];
+
+/// A certificate is valid for this long before and after its creation. Each host issues its own,
+/// so its clock must not matter.
+const LIFE: Duration = Duration::from_hours(365 * 24);
+
+/// A node renews its certificate once fewer days are left.
+const DAYS_LEFT_MIN: i64 = 180;
+
+/// What precedes the seed of an Ed25519 key in PKCS #8 (RFC 8410, section 10.3).
+const ED25519_PREFIX: [u8; 16] =
+    [0x30, 0x2e, 2, 1, 0, 0x30, 5, 6, 3, 0x2b, 0x65, 0x70, 4, 0x22, 4, 0x20];
+
+/// The authority of a secret.
+pub struct SecretAuthority {
+    authority: Authority,
+    /// Further authorities and their revocation lists, in PEM form.
+    further_trust: String,
+}
+
+/// Signs without random numbers (RFC 6979), so that all hosts get the same certificate.
+struct RepeatableKey<'a> {
+    pair: &'a KeyPair,
+    signing: p256::ecdsa::SigningKey,
+}
+
+impl SecretAuthority {
+    pub(super) fn derive(
+        secrets: &[SecretBytes],
+        keys: KeyKind,
+        revoked: BTreeSet<Serial>,
+        further_trust: String,
+    ) -> Result<Self, CertsError> {
+        let signers = secrets.iter().map(|secret| signer_of(secret, keys));
+        let authority = Authority::of_signers(signers.collect::<Result<_, _>>()?, revoked, LIFE);
+        Ok(SecretAuthority { authority, further_trust })
+    }
+
+    /// The same as an authority that can be saved, without the further trusted ones.
+    pub fn authority(&self) -> &Authority {
+        &self.authority
+    }
+
+    /// A new certificate with a new key.
+    ///
+    /// # Errors
+    /// See [`Authority::issue_for`].
+    pub fn issue(&self, identity: &Identity, life: Duration) -> Result<Leaf, CertsError> {
+        Ok(self.with_further_trust(self.authority.issue_for(identity, life)?))
+    }
+
+    /// New credentials that are stored nowhere.
+    ///
+    /// # Errors
+    /// See [`Authority::issue_for`].
+    pub fn credentials(&self, identity: &Identity) -> Result<Credentials, CertsError> {
+        Ok(Credentials::of_leaf(&self.issue(identity, LIFE)?)?)
+    }
+
+    /// Gives the folder of a node a current certificate. It writes nothing if the folder has one,
+    /// so that a node can start on a full disk. The key stays: the node derives from it the resets
+    /// that end the connections of its last run.
+    ///
+    /// # Errors
+    /// [`CertsError::Io`], and those of [`Authority::issue_for`].
+    pub fn keep_current(
+        &self,
+        folder: &Path,
+        identity: &Identity,
+        names: &[HostName],
+    ) -> Result<(), CertsError> {
+        let key_path = folder.join(KEY_FILE);
+        // Kubernetes lets the group read all files of a volume. The start reports other errors.
+        fs::set_permissions(&key_path, Permissions::from_mode(0o600)).ok();
+        let stored_key = certs::read(&key_path).ok().and_then(|pem| KeyPair::from_pem(&pem).ok());
+        let leaf = match &stored_key {
+            Some(key) => self.authority.issue_for_key(identity, LIFE, names, key)?,
+            None => self.authority.issue_with_names(identity, LIFE, names)?,
+        };
+        let leaf = self.with_further_trust(leaf);
+        let fresh = Credentials::of_leaf(&leaf)?;
+        if Credentials::load(folder).is_ok_and(|stored| self.is_as_good(&stored, &fresh)) {
+            return Ok(());
+        }
+        if stored_key.is_none() {
+            certs::replace(&key_path, &leaf.key, 0o600)?;
+        }
+        certs::replace(&folder.join(AUTHORITY_FILE), &leaf.authority, 0o644)?;
+        certs::replace(&folder.join(CERTIFICATE_FILE), &leaf.certificate, 0o644)
+    }
+
+    fn is_as_good(&self, stored: &Credentials, fresh: &Credentials) -> bool {
+        let report = stored.report();
+        // A certificate that ends later than a new one was issued with a wrong clock.
+        let days_left = DAYS_LEFT_MIN..=fresh.report().days_left(SystemTime::now()) + 1;
+        stored.identity() == fresh.identity()
+            && stored.host_names() == fresh.host_names()
+            && report.trust == fresh.report().trust
+            && days_left.contains(&report.days_left(SystemTime::now()))
+            && self.authority.has_signed(stored)
+            && !self.authority.has_revoked(stored)
+    }
+
+    fn with_further_trust(&self, leaf: Leaf) -> Leaf {
+        Leaf { authority: leaf.authority + &self.further_trust, ..leaf }
+    }
+}
+
+impl PublicKeyData for RepeatableKey<'_> {
+    fn der_bytes(&self) -> &[u8] {
+        self.pair.der_bytes()
+    }
+
+    fn algorithm(&self) -> &'static SignatureAlgorithm {
+        self.pair.algorithm()
+    }
+}
+
+impl rcgen::SigningKey for RepeatableKey<'_> {
+    fn sign(&self, message: &[u8]) -> Result<Vec<u8>, rcgen::Error> {
+        let signature: p256::ecdsa::DerSignature = self.signing.sign(message);
+        Ok(signature.as_bytes().to_vec())
+    }
+}
+
+fn signer_of(secret: &SecretBytes, keys: KeyKind) -> Result<Signer, CertsError> {
+    let secret = hmac::Key::new(hmac::HMAC_SHA256, secret);
+    let seed = |attempt: u8| hmac::sign(&secret, &[b"paxos authority", &[attempt][..]].concat());
+    let (pair, signing) = match keys {
+        KeyKind::Ed25519 => {
+            (KeyPair::try_from([&ED25519_PREFIX, seed(0).as_ref()].concat())?, None)
+        }
+        KeyKind::EcdsaP256 => {
+            // One in 2^32 seeds is no key, because it exceeds the order of the curve.
+            let key_of = |attempt| p256::ecdsa::SigningKey::from_slice(seed(attempt).as_ref()).ok();
+            let signing = (0..=u8::MAX).find_map(key_of).ok_or(rcgen::Error::RingUnspecified)?;
+            let encoded = signing.to_pkcs8_der().map_err(|_| rcgen::Error::CouldNotParseKeyPair)?;
+            (KeyPair::try_from(encoded.as_bytes())?, Some(signing))
+        }
+    };
+    let params = params_of(&pair);
+    let certificate = match signing {
+        Some(signing) => params.self_signed(&RepeatableKey { pair: &pair, signing })?,
+        None => params.self_signed(&pair)?,
+    };
+    Ok(Signer { certificate: certificate.der().clone(), issuer: Issuer::new(params, pair) })
+}
+
+/// The name and the serial number follow from the public key, and the dates are constant.
+fn params_of(key: &KeyPair) -> CertificateParams {
+    let hash = digest(&SHA256, key.der_bytes());
+    let tag = Serial::of(&hash.as_ref()[..8]);
+    let mut params = CertificateParams::default();
+    describe_authority(&mut params, format!("paxos secret authority {tag}"));
+    params.serial_number = Some(SerialNumber::from_slice(&[&[0x40], tag.bytes()].concat()));
+    params.not_before = rcgen::date_time_ymd(2000, 1, 1);
+    params.not_after = rcgen::date_time_ymd(2200, 1, 1);
+    params
+}
+
+#[cfg(test)]
+mod tests {
+    use paxos_core::{ClusterId, NodeId};
+
+    use super::*;
+
+    fn authority(secrets: &[u8]) -> SecretAuthority {
+        let secrets: Vec<_> = secrets.iter().map(|byte| [*byte; 32]).collect();
+        SecretAuthority::derive(&secrets, KeyKind::default(), BTreeSet::new(), String::new())
+            .unwrap()
+    }
+
+    #[test]
+    fn a_node_keeps_its_key_and_renews_only_an_outdated_certificate() {
+        let folder = tempfile::tempdir().unwrap();
+        let folder = folder.path();
+        let node = Identity::peer(ClusterId(7), NodeId(1));
+        let serial_after = |secrets: &[u8]| {
+            authority(secrets).keep_current(folder, &node, &[]).unwrap();
+            Credentials::load(folder).unwrap().report().serial
+        };
+        let first = serial_after(&[1]);
+        let key = fs::read(folder.join(KEY_FILE)).unwrap();
+        fs::set_permissions(folder.join(KEY_FILE), Permissions::from_mode(0o666)).unwrap();
+        assert_eq!(serial_after(&[1]), first);
+
+        let trusting_both = serial_after(&[1, 2]);
+        assert_ne!(trusting_both, first);
+        assert_ne!(serial_after(&[2, 1]), trusting_both);
+
+        authority(&[2, 1]).authority.renew(folder, Duration::from_hours(179 * 24)).unwrap();
+        serial_after(&[2, 1]);
+        assert!(Credentials::load(folder).unwrap().report().days_left(SystemTime::now()) >= 364);
+        assert_eq!(fs::read(folder.join(KEY_FILE)).unwrap(), key);
+    }
+}
