@@ -29,8 +29,10 @@ pub use crate::node::admin::members::{admin_of_client, load_authority};
 pub use crate::node::admin::snapshot::{CopyListener, failure_of, save_snapshot};
 pub use crate::node::admin::spool::{Spool, SpoolFile};
 pub use crate::node::bootstrap::AUTHORITY_FOLDER;
-pub use crate::node::builder::in_supervised_process;
+pub use crate::node::builder::{in_supervised_process, with_backup_reader};
+pub use crate::node::formation::{BackupReader, Formation, FormationPlan, PeerSettings};
 pub use crate::node::rejoin::Rejoin;
+pub use crate::node::start_formation_duties;
 pub use crate::node::transfer::{
     TrialFailure, convert_state, has_database, read_plain_file, try_import, uses_database,
     write_plain_file,

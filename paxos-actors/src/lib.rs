@@ -94,7 +94,7 @@ mod shortage;
 
 pub use database::{DiskStateMachine, OnDisk, ServiceRefusal};
 pub use node::bootstrap::init;
-pub use node::{Node, NodeBuilder, NodeConfig, NodeHandle, NodeOf};
+pub use node::{Node, NodeBuilder, NodeConfig, NodeHandle, NodeOf, PeerConfig};
 pub use paxos_core::{
     Access, AccessContext, Context, Encoding, NodeId, StateMachine, Time, forward_state_machine,
 };
@@ -111,6 +111,9 @@ pub mod service {
 /// What a program needs to call a cluster with a [`ClientOf`].
 pub mod client {
     pub use paxos_core::{ReadLevel, TopicFilter};
+    pub use paxos_net::client::PeerAccess;
+    pub use paxos_net::pki::{ClusterSecret, VariableError, Variables};
+    pub use paxos_net::wire::PeerList;
     pub use paxos_net::{
         ClientConfig, ClientError, CongestionControl, Credentials, EventOf, EventStream, Read,
         ReadSource, WatchError, Watched, Watcher,

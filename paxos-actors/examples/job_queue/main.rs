@@ -2,13 +2,16 @@
 //! Run it with `cargo run --example job_queue --`:
 //!
 //! ```text
-//! job_queue init my-cluster 127.0.0.1:7401,127.0.0.1:7402,127.0.0.1:7403
-//! job_queue serve my-cluster/cluster.toml 1 127.0.0.1:8080    # also nodes 2 and 3, on other ports
+//! export PAXOS_PEERS=h1:7400,h2:7400,h3:7400 PAXOS_SECRET=...    # from `openssl rand -hex 32`
+//! PAXOS_DIR=/var/lib/jobs job_queue serve 127.0.0.1:8080         # on every host
 //! curl http://127.0.0.1:8080/jobs -H 'Idempotency-Key: invoice-17' -d 'send the invoice'
 //! curl http://127.0.0.1:8080/jobs/at/1900000000 -d 'send a reminder'    # seconds since 1970
 //! curl http://127.0.0.1:8080/jobs
 //! curl http://127.0.0.1:8080/readyz    # also /livez and /metrics
 //! ```
+//!
+//! With an offline authority, `init` creates the files, and `serve` also takes the cluster file and
+//! the number of the node.
 
 mod queue;
 mod routes;
@@ -18,7 +21,7 @@ mod worker;
 
 use std::time::Duration;
 
-use paxos_actors::{InitOptions, Node, NodeId, NodeOf, init};
+use paxos_actors::{InitOptions, Node, NodeBuilder, NodeId, NodeOf, PeerConfig, init};
 use tokio::net::TcpListener;
 use tokio::time::timeout;
 
@@ -42,30 +45,35 @@ async fn serve(node: NodeOf<Queue>, listener: TcpListener) -> anyhow::Result<()>
     }
 }
 
+/// Starts the node, and serves at this address until Ctrl-C.
+async fn run(builder: NodeBuilder<Queue>, address: &str) -> anyhow::Result<()> {
+    let listener = TcpListener::bind(address).await?;
+    let node = builder.spawn_typed().await?.with_timeout(CALL_TIMEOUT);
+    let result = tokio::select! {
+        result = serve(node.clone(), listener) => result,
+        _ = tokio::signal::ctrl_c() => Ok(()),
+    };
+    // A stop waits for a call into the service, which may never return.
+    if timeout(STOP_TIMEOUT, node.stop()).await.is_err() {
+        node.abort();
+    }
+    result
+}
+
 #[tokio::main]
 async fn main() -> anyhow::Result<()> {
-    tracing_subscriber::fmt().with_max_level(tracing::Level::WARN).init();
+    tracing_subscriber::fmt().with_max_level(tracing::Level::INFO).init();
     let words: Vec<String> = std::env::args().skip(1).collect();
     match words.iter().map(String::as_str).collect::<Vec<_>>()[..] {
+        ["serve", address] => run(Node::from_peers(PeerConfig::from_env()?), address).await,
         ["init", folder, addresses] => {
             let addresses = addresses.split(',').map(String::from).collect();
             init::<Queue>(&InitOptions::new(folder, addresses))?;
             Ok(())
         }
         ["serve", file, id, address] => {
-            let listener = TcpListener::bind(address).await?;
-            let builder = Node::<Queue>::builder(file, NodeId(id.parse()?)).restart_after_panics();
-            let node = builder.spawn_typed().await?.with_timeout(CALL_TIMEOUT);
-            let result = tokio::select! {
-                result = serve(node.clone(), listener) => result,
-                _ = tokio::signal::ctrl_c() => Ok(()),
-            };
-            // A stop waits for a call into the service, which may never return.
-            if timeout(STOP_TIMEOUT, node.stop()).await.is_err() {
-                node.abort();
-            }
-            result
+            run(Node::builder(file, NodeId(id.parse()?)).restart_after_panics(), address).await
         }
-        _ => anyhow::bail!("init DIR A1,A2,A3 | serve CLUSTER_FILE NODE HTTP_ADDRESS"),
+        _ => anyhow::bail!("serve [CLUSTER_FILE NODE] HTTP_ADDRESS | init DIR A1,A2,A3"),
     }
 }

@@ -199,6 +199,7 @@ impl Ingress {
         let mut details = health::details(&self.router, peers.service_version());
         details.versions.data_format = status.stored.data_format();
         details.versions.cluster_framework = status.required;
+        details.formation = self.router.gauges.formation();
         details.holds_upgrade = status.holds_upgrade;
         details.refused_by = peers.links.refusals();
         details.refuses = self.arrivals.lock().refusals.clone();

@@ -83,6 +83,22 @@ fn choose_among(
     Ok(try_bind(both).map_or((Ipv4Addr::UNSPECIFIED, own.port()).into(), |()| both))
 }
 
+/// The entries of a list that name this host: by its host name, or else by one of its addresses.
+/// This call blocks while it resolves names.
+pub(crate) fn own_entries(entries: &[String]) -> Vec<String> {
+    let has_own_name = |entry: &&String| {
+        entry.parse::<SocketAddr>().is_err()
+            && entry.rsplit_once(':').is_some_and(|(host, _)| is_own_name(host))
+    };
+    let named: Vec<_> = entries.iter().filter(has_own_name).cloned().collect();
+    if named.len() == 1 {
+        return named;
+    }
+    let resolved = entries.iter().zip(resolve_all(entries));
+    let own = resolved.filter(|(_, found)| found.iter().copied().any(is_on_this_host));
+    own.map(|(entry, _)| entry.clone()).collect()
+}
+
 /// Whether this host lacks the address or its interface now, and may get it later.
 pub(crate) fn is_missing(address: SocketAddr) -> bool {
     let error = try_bind(address).err().and_then(|error| Errno::from_io_error(&error));
@@ -131,21 +147,25 @@ fn resolve(address: &str) -> io::Result<Vec<SocketAddr>> {
     address.to_socket_addrs().map(Vec::from_iter)
 }
 
-/// The addresses of each other node; none if its name does not resolve. The lookups run in
-/// parallel, because each may wait for a silent name server.
 fn resolve_peers(cluster: &ClusterFile, me: NodeId) -> Vec<Vec<SocketAddr>> {
+    let others = cluster.nodes.iter().filter(|(node, _)| **node != me);
+    resolve_all(&others.map(|(_, address)| address.clone()).collect::<Vec<_>>())
+}
+
+/// The addresses of each name, in order; none if it does not resolve. The lookups run in parallel,
+/// because each may wait for a silent name server.
+fn resolve_all(names: &[String]) -> Vec<Vec<SocketAddr>> {
     thread::scope(|scope| {
         let mut lookups = Vec::new();
-        let mut found = Vec::new();
-        for (_, address) in cluster.nodes.iter().filter(|(node, _)| **node != me) {
-            let look_up = move || resolve(address).unwrap_or_default();
-            match thread::Builder::new().spawn_scoped(scope, look_up) {
-                Ok(thread) => lookups.push(thread),
-                Err(_) => found.push(look_up()),
-            }
+        for name in names {
+            let look_up = move || resolve(name).unwrap_or_default();
+            lookups.push((thread::Builder::new().spawn_scoped(scope, look_up), look_up));
         }
-        found.extend(lookups.into_iter().map(|lookup| lookup.join().unwrap_or_default()));
-        found
+        let results = lookups.into_iter().map(|(thread, look_up)| match thread {
+            Ok(thread) => thread.join().unwrap_or_default(),
+            Err(_) => look_up(),
+        });
+        results.collect()
     })
 }
 

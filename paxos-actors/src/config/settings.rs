@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use paxos_core::{CampaignOrder, DetectorChoice, ElectionPolicy, parse_duration};
 use paxos_net::{CongestionControl, TransportOptions};
-use serde::de::Error;
+use serde::de::{DeserializeOwned, Error};
 use serde::{Deserialize, Deserializer};
 
 use crate::config::public_url::{PublicUrl, WebOrigin};
@@ -102,12 +102,16 @@ impl NodeSettings {
     /// # Errors
     /// [`StartError::Settings`].
     pub fn load(folder: &Path) -> Result<Self, StartError> {
+        Self::load_as(folder)
+    }
+
+    pub(crate) fn load_as<T: DeserializeOwned + Default>(folder: &Path) -> Result<T, StartError> {
         let path = folder.join(Self::FILE);
         let settings = match read(&path) {
             Ok(text) => toml::from_str(&text).map_err(|error| error.to_string()),
             // A broken link is an error: without its target, an upgrade would not be held.
             Err(error) if error.kind() == io::ErrorKind::NotFound && !path.is_symlink() => {
-                Ok(Self::default())
+                Ok(T::default())
             }
             Err(error) => Err(error.to_string()),
         };

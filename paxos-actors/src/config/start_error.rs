@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use paxos_core::{NodeId, RestoreError, Undecodable};
+use paxos_net::pki::VariableError;
 use paxos_net::{BindError, CredentialsError};
 use thiserror::Error;
 
@@ -129,12 +130,19 @@ pub enum StartError {
     /// The node has lost its data, and needs an operator for this reason.
     #[error("the node does not rejoin: {0}")]
     Rejoin(String),
-    /// The node has `restart_after_panics`, but runs on a thread of the application.
+    /// The node has `restart_after_panics` or a list of peers, but runs on a thread of the
+    /// application.
     #[error(
-        "only a node of `NodeBuilder::spawn` can restart itself: use that method, or turn \
-         `restart_after_panics` off"
+        "only a node of `NodeBuilder::spawn` can restart itself: use that method. With a cluster \
+         file, you can also turn `restart_after_panics` off"
     )]
     CannotRestart,
+    /// A node with a list of peers cannot use its configuration or its folder.
+    #[error("{0}")]
+    Peers(String),
+    /// Such a node cannot write to its folder, or cannot read the backup of a founding.
+    #[error("{0}")]
+    PeerFiles(String),
 }
 
 impl StartError {
@@ -211,10 +219,17 @@ impl StartError {
             | StartError::Lock(LockError::Io { .. })
             | StartError::Snapshot(_)
             | StartError::Database(_)
+            | StartError::PeerFiles(_)
             | StartError::Restore(_) => 74,
             StartError::System { .. } | StartError::Panicked(_) => 70,
             _ if self.is_missing_address() => 75,
             _ => 78,
         }
+    }
+}
+
+impl From<VariableError> for StartError {
+    fn from(error: VariableError) -> Self {
+        StartError::Peers(error.to_string())
     }
 }

@@ -67,7 +67,8 @@ impl Listener {
             &cluster.nodes,
             &run.recovered.peers,
             run.membership.clone(),
-        );
+        )
+        .with_genesis(&run.genesis);
         assert!(router.peers.set(peers).is_ok(), "the peers of a node are set only here");
         let local = endpoint.local_node(LOCAL_CLIENT);
         let client = Client::new_local(cluster.client(credentials), network, local)

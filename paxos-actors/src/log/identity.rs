@@ -211,6 +211,13 @@ pub(crate) fn read(
     cluster: ClusterId,
     node: NodeId,
 ) -> Result<(DataIdentity, DirectoryState), OpenError> {
+    let (identity, state) = read_any(disk)?;
+    identity.check_owner(disk.path().to_owned(), cluster, node)?;
+    Ok((identity, state))
+}
+
+/// Reads the identity file of any node.
+pub(crate) fn read_any(disk: &mut dyn Disk) -> Result<(DataIdentity, DirectoryState), OpenError> {
     let names = match disk.list() {
         Err(error) if error.is_not_found() => Vec::new(),
         listed => listed?,
@@ -223,9 +230,7 @@ pub(crate) fn read(
         return Err(OpenError::NoIdentity { path: path.join(IDENTITY) });
     }
     let text = disk.read(IDENTITY)?;
-    let (identity, state) = parse(path.join(IDENTITY), &text)?;
-    identity.check_owner(path, cluster, node)?;
-    Ok((identity, state))
+    parse(path.join(IDENTITY), &text)
 }
 
 /// The content of the identity file.

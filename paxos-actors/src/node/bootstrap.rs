@@ -1,7 +1,7 @@
 //! Creates a new cluster: the cluster file, the certificates, and the formatted data directory of
 //! every node.
 
-mod restore;
+pub(super) mod restore;
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -128,7 +128,7 @@ impl InitOptions {
 
 impl ExtendedInitOptions {
     /// Checks these options against a membership, and gives it the selected quorums.
-    fn apply(&self, membership: Membership) -> Result<Membership, InitError> {
+    pub(super) fn apply(&self, membership: Membership) -> Result<Membership, InitError> {
         let can_lead = |node: NodeId| membership.candidates().any(|candidate| candidate == node);
         if let Some(&node) = self.priorities.keys().find(|node| !can_lead(**node)) {
             return Err(InitError::Priority { node });

@@ -10,14 +10,16 @@ use std::time::Duration;
 use paxos_core::{Detector, Election, NodeId, Role, StateMachine};
 #[cfg(feature = "http")]
 use paxos_net::ClientOf;
+use paxos_net::authority::KeyKind;
 
 use super::Node;
 use super::address_wait;
 use super::config::NodeConfig;
+use super::first_start;
+use super::formation::{BackupReader, FormationPlan, PeerConfig};
 use super::handle::NodeHandle;
 use super::launch::Launch;
 use super::node_of::NodeOf;
-use super::rejoin;
 use super::running::RunningNode;
 use super::supervisor;
 use crate::config::settings::NodeSettings;
@@ -44,6 +46,17 @@ impl<S: StateMachine> NodeBuilder<S> {
         builder.with(|launch| launch.cluster_file = Some(cluster_file.to_owned()))
     }
 
+    pub(super) fn of_peers(config: PeerConfig) -> Self {
+        let launch = FormationPlan::new::<S>(config, KeyKind::default()).map(|plan| {
+            let (cluster, node) = plan.provisional_file(None);
+            let mut launch =
+                Launch::of::<S>(NodeConfig::new(cluster, node, plan.config.folder.clone()));
+            launch.formation = Some(plan);
+            launch
+        });
+        NodeBuilder { launch, service: PhantomData }
+    }
+
     /// Uses another folder with the certificate, key and data directory of the node.
     pub fn folder(self, folder: impl Into<PathBuf>) -> Self {
         self.with(|launch| launch.config.folder = folder.into())
@@ -64,7 +77,8 @@ impl<S: StateMachine> NodeBuilder<S> {
     }
 
     /// Calls `report` with the reason after each attempt to [rejoin](Self::rejoin) that the node
-    /// has to repeat. The node logs each new reason anyway.
+    /// has to repeat, and while it waits for its [peers](Node::from_peers). The node logs each new
+    /// reason anyway.
     pub fn on_rejoin_wait(self, report: impl Fn(&str) + Send + Sync + 'static) -> Self {
         self.with(|launch| launch.on_rejoin_wait = Some(Arc::new(report)))
     }
@@ -165,7 +179,9 @@ impl<S: StateMachine> NodeBuilder<S> {
         self.with(|launch| launch.calls.has_generic_routes = false)
     }
 
-    /// Uses these settings instead of the file `settings.toml` in the folder of the node.
+    /// Uses these settings instead of the file `settings.toml` in the folder of the node. With a
+    /// list of peers, they also replace those of [`PeerConfig::settings`], and the node always
+    /// rejoins and restarts after panics.
     pub fn settings(self, settings: NodeSettings) -> Self {
         self.with(|launch| launch.settings = Some(settings))
     }
@@ -202,7 +218,8 @@ impl<S: StateMachine> NodeBuilder<S> {
 
     /// Waits until the name of the node resolves, and this host has the addresses to listen on. At
     /// boot they may come late. Call it last before the start, and drop the future to stop waiting.
-    /// Each new reason for waiting is logged, and passed to `on_wait`.
+    /// Each new reason for waiting is logged, and passed to `on_wait`. A node with a list of peers
+    /// waits in its start instead, without a limit.
     ///
     /// # Errors
     /// The last reason after `limit`, with the exit code 75. An error in the cluster file at once.
@@ -212,6 +229,9 @@ impl<S: StateMachine> NodeBuilder<S> {
         on_wait: impl FnMut(&StartError),
     ) -> Result<Self, StartError> {
         let mut launch = self.launch?;
+        if launch.formation.is_some() {
+            return Ok(NodeBuilder { launch: Ok(launch), service: PhantomData });
+        }
         let address = address_wait::wait(&launch.config, limit, on_wait).await?;
         launch.start_at(address);
         Ok(NodeBuilder { launch: Ok(launch), service: PhantomData })
@@ -223,7 +243,7 @@ impl<S: StateMachine> NodeBuilder<S> {
     /// # Errors
     /// See [`StartError`].
     pub async fn spawn(self) -> Result<NodeHandle, StartError> {
-        rejoin::start(self.launch?, supervisor::spawn).await
+        first_start::start(self.launch?, supervisor::spawn).await
     }
 
     /// Like [`spawn`](Self::spawn), but the handle has the types of the service.
@@ -240,10 +260,10 @@ impl<S: StateMachine> NodeBuilder<S> {
     /// See [`StartError`].
     pub async fn start(self) -> Result<Node<S>, StartError> {
         let launch = self.launch?;
-        if launch.restarts_after_panics() {
+        if launch.restarts_after_panics() || launch.formation.is_some() {
             return Err(StartError::CannotRestart);
         }
-        Ok(Node::of(rejoin::start(launch, RunningNode::start).await?))
+        Ok(Node::of(first_start::start(launch, RunningNode::start).await?))
     }
 
     fn new(config: Result<NodeConfig, StartError>) -> Self {
@@ -269,6 +289,18 @@ pub fn in_supervised_process<S: StateMachine>(
         launch.supervision.expects_restarts = true;
         launch.cluster_file = Some(cluster_file);
         launch.on_service_wait = Some(Arc::new(on_wait));
+    })
+}
+
+/// Lets a founder read further kinds of backups than a plain folder.
+pub fn with_backup_reader<S: StateMachine>(
+    node: NodeBuilder<S>,
+    read: BackupReader,
+) -> NodeBuilder<S> {
+    node.with(|launch| {
+        if let Some(plan) = &mut launch.formation {
+            plan.read_backup = read;
+        }
     })
 }
 

@@ -42,7 +42,8 @@ pub struct NodeHandle {
 
 struct HandleState {
     config: NodeConfig,
-    cluster_file: PathBuf,
+    /// `None` if the node has a list of peers.
+    cluster_file: Option<PathBuf>,
     service: AnyService,
     address: SocketAddr,
     http_address: Option<SocketAddr>,
@@ -82,6 +83,7 @@ impl NodeHandle {
     /// Only a node with a launch can restart.
     pub(super) fn of(node: &RunningNode, launch: Option<&Launch>) -> (Self, HandleEnds) {
         let cluster_file = launch.and_then(|launch| launch.cluster_file.clone());
+        let has_peers = launch.is_some_and(|launch| launch.formation.is_some());
         let (order, ordered) = watch::channel(Order::Run);
         let (graph_writer, graph) = ordered_watch::new(node.graph.description.clone());
         let (leadership_writer, leadership) = ordered_watch::new(Leadership::default());
@@ -98,7 +100,7 @@ impl NodeHandle {
         let beside_folder = || node.config.folder.with_file_name(CLUSTER_FILE);
         let state = HandleState {
             config: node.config.clone(),
-            cluster_file: cluster_file.unwrap_or_else(beside_folder),
+            cluster_file: (!has_peers).then(|| cluster_file.unwrap_or_else(beside_folder)),
             service: node.service,
             address: node.graph.listener.address,
             http_address: node.http_address(),
@@ -166,7 +168,8 @@ impl NodeHandle {
         self.monitor()?.metrics_for("").await
     }
 
-    /// Changes the members of the cluster with the certificate of an admin. Call it within a tokio
+    /// Changes the members of the cluster with the certificate of an admin, such as that of
+    /// [`ClusterSecret::admin`](crate::client::ClusterSecret::admin). Call it within a tokio
     /// runtime.
     ///
     /// # Errors
@@ -176,7 +179,7 @@ impl NodeHandle {
             &self.state.config,
             &self.client,
             credentials,
-            &self.state.cluster_file,
+            self.state.cluster_file.clone(),
         )
     }
 

@@ -12,6 +12,7 @@ use paxos_core::{Election, ElectionPolicy, Role, StateMachine};
 use paxos_net::Credentials;
 
 use super::config::NodeConfig;
+use super::formation::FormationPlan;
 use crate::config::folders::DATA;
 use crate::config::settings::NodeSettings;
 use crate::config::start_error::StartError;
@@ -53,6 +54,9 @@ pub(super) struct Launch {
     pub(super) supervision: NodeSupervision,
     /// `None` if the program has read the cluster file itself.
     pub(super) cluster_file: Option<PathBuf>,
+    /// `None` unless the node has a list of peers. Until the formation ends, `config` then has no
+    /// cluster.
+    pub(super) formation: Option<FormationPlan>,
     pub(super) on_rejoin_wait: Option<WaitReport>,
     /// Gets the reason whenever the service keeps the node from starting.
     pub(super) on_service_wait: Option<WaitReport>,
@@ -87,6 +91,7 @@ impl Launch {
             restart_after_panics: false,
             supervision: NodeSupervision::default(),
             cluster_file: None,
+            formation: None,
             on_rejoin_wait: None,
             on_service_wait: None,
             #[cfg(feature = "http")]
@@ -128,18 +133,30 @@ impl Launch {
         Ok(self.load_settings()?.rejoin || self.rejoin)
     }
 
-    /// Passes on why the node still waits to rejoin.
-    pub(super) fn report_rejoin_wait(&self, why: &str) -> Result<(), StartError> {
-        self.serve_wait(format!("waiting to rejoin: {why}"))?;
-        if let Some(report) = &self.on_rejoin_wait {
-            report(why);
-        }
+    /// Passes on why the node still waits for a data directory, also to callers over HTTP.
+    pub(super) fn report_wait(&self, what: &str, why: &str) -> Result<(), StartError> {
+        self.serve_wait(format!("{what}: {why}"))?;
+        self.announce_wait(why);
         Ok(())
     }
 
+    /// Passes that reason only to the program.
+    pub(super) fn announce_wait(&self, why: &str) {
+        if let Some(report) = &self.on_rejoin_wait {
+            report(why);
+        }
+    }
+
     pub(super) fn load_settings(&self) -> Result<NodeSettings, StartError> {
-        let mut settings =
-            self.settings.clone().map_or_else(|| NodeSettings::load(&self.config.folder), Ok)?;
+        let mut settings = match (&self.settings, &self.formation) {
+            (Some(settings), None) => settings.clone(),
+            // These two are off in every new value of the type, so a program would forget them.
+            (Some(settings), Some(_)) => {
+                NodeSettings { rejoin: true, restart_after_panics: true, ..settings.clone() }
+            }
+            (None, Some(plan)) => plan.node_settings(&self.config.folder)?,
+            (None, None) => NodeSettings::load(&self.config.folder)?,
+        };
         settings.never_drop |= self.never_drop;
         settings.restart_after_panics |= self.restart_after_panics;
         Ok(settings)

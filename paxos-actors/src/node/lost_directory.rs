@@ -223,6 +223,17 @@ pub(super) fn forget_request(path: &Path) {
     fs::remove_file(path.join(REQUEST)).ok();
 }
 
+/// Whether a directory without a readable identity has files that a node has left. Fails if it has
+/// other files.
+pub(super) fn has_remains(path: &Path) -> Result<bool, StartError> {
+    let names = match Directory::new(path).list() {
+        Err(error) if error.is_not_found() => return Ok(false),
+        listed => listed.map_err(OpenError::Disk)?,
+    };
+    refuse_foreign_files(path)?;
+    Ok(names.iter().any(|name| belongs_to_node(name) || name.starts_with(DAMAGED)))
+}
+
 fn belongs_to_node(name: &str) -> bool {
     belongs_to_log(name) || is_database(name)
 }

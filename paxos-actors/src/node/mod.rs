@@ -9,6 +9,8 @@ pub(crate) mod builder;
 mod config;
 mod disk_watch;
 mod external_detector;
+mod first_start;
+pub(crate) mod formation;
 mod handle;
 mod launch;
 pub(crate) mod legacy;
@@ -38,6 +40,8 @@ pub use self::admin::{AdminError, ClusterAdmin, MemberChange};
 pub use self::builder::NodeBuilder;
 pub use self::config::NodeConfig;
 pub use self::external_detector::{ExternalDetector, NotExternal};
+use self::formation::FormationPlan;
+pub use self::formation::PeerConfig;
 pub use self::handle::NodeHandle;
 pub use self::legacy::{Migration, MigrationError, MigrationReport};
 pub use self::node_of::NodeOf;
@@ -144,6 +148,24 @@ impl<S: StateMachine> Node<S> {
         NodeBuilder::of_file(cluster_file.as_ref(), node)
     }
 
+    /// Prepares to start a node that needs no files: it founds the cluster of its peers, joins it,
+    /// or continues with its data. It rejoins after the loss of its disk, and restarts after
+    /// panics.
+    ///
+    /// [`spawn`](NodeBuilder::spawn) waits until the node has a data directory, which for a new
+    /// cluster takes all listed peers. [`on_rejoin_wait`](NodeBuilder::on_rejoin_wait) gets the
+    /// reason meanwhile. [`start`](NodeBuilder::start) refuses such a node.
+    ///
+    /// ```no_run
+    /// # use paxos_actors::{Node, PeerConfig, StateMachine};
+    /// # async fn start<S: StateMachine>() -> Result<(), Box<dyn std::error::Error>> {
+    /// let node = Node::<S>::from_peers(PeerConfig::from_env()?).spawn_typed().await?;
+    /// # Ok(()) }
+    /// ```
+    pub fn from_peers(config: PeerConfig) -> NodeBuilder<S> {
+        NodeBuilder::of_peers(config)
+    }
+
     /// Lets an external failure detector report suspicions to this node's election role.
     pub fn external_detector(&self) -> ExternalDetector {
         self.running.external_detector()
@@ -172,4 +194,12 @@ impl<S: StateMachine> Node<S> {
     fn of(running: RunningNode) -> Self {
         Node { running, service: PhantomData }
     }
+}
+
+/// Gives a node of [`Node::start_on`] the duties of one with a list of peers, for simulations.
+#[doc(hidden)]
+pub fn start_formation_duties<S: StateMachine>(node: &Node<S>, plan: FormationPlan) {
+    let config = node.running.config.clone();
+    let data = config.folder.join(bootstrap::DATA);
+    formation::start_duties(plan, config, data, &node.running.graph);
 }

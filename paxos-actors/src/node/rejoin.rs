@@ -14,8 +14,7 @@ use paxos_net::{Client, ClientConfig, ClientError, Credentials, Identity};
 use tokio::time::{sleep, timeout};
 
 use super::config::NodeConfig;
-use super::launch::Launch;
-use super::lost_directory::{LostDirectory, forget_request};
+use super::lost_directory::LostDirectory;
 use crate::config::listen_address;
 use crate::config::start_error::StartError;
 use crate::log::DataIdentity;
@@ -42,24 +41,6 @@ const SLOW_ANSWER: Duration = Duration::from_secs(5);
 const RESTORE_ADVICE: &str =
     "`restore` makes a new cluster of a backup, or of a data directory with a state";
 
-/// Calls `start`. If the data is lost and the node may rejoin, it does so and starts again.
-pub(super) async fn start<T, F: Future<Output = Result<T, StartError>>>(
-    launch: Launch,
-    start: fn(Launch) -> F,
-) -> Result<T, StartError> {
-    let mut rejoin = Rejoin::of_launch(&launch);
-    loop {
-        match start(launch.clone()).await {
-            Err(loss) if loss.is_lost_data() && launch.may_rejoin()? => {
-                if rejoin.attempt(&loss).await? {
-                    return start(launch).await;
-                }
-            }
-            result => return result.inspect(|_| forget_request(&rejoin.data)),
-        }
-    }
-}
-
 /// The attempts of a node to get a new life.
 pub struct Rejoin {
     config: NodeConfig,
@@ -73,10 +54,10 @@ pub struct Rejoin {
     delay: Duration,
 }
 
-type WaitReport = Box<dyn Fn(&str) -> Result<(), StartError> + Send + Sync>;
+pub(super) type WaitReport = Box<dyn Fn(&str) -> Result<(), StartError> + Send + Sync>;
 
 /// Why an attempt has created no data directory.
-enum Setback {
+pub(super) enum Setback {
     Wait(String),
     Fatal(StartError),
 }
@@ -108,11 +89,7 @@ impl Rejoin {
         loss: &'a StartError,
     ) -> BoxFuture<'a, Result<bool, StartError>> {
         Box::pin(async move {
-            self.check_other_nodes(loss)?;
-            let client = self.client()?;
-            let outcome = self.replace_data(loss, &client).await;
-            client.close().await;
-            match outcome {
+            match self.try_once(loss).await {
                 Ok(()) => {
                     let loss = first_sentence(loss);
                     tracing::warn!(target: LOG_TARGET, %loss, "the node rejoins without its data");
@@ -129,13 +106,21 @@ impl Rejoin {
         })
     }
 
-    fn of_launch(launch: &Launch) -> Self {
-        let reporting = launch.clone();
-        let on_wait = Box::new(move |why: &str| reporting.report_rejoin_wait(why));
-        Self::with(launch.config.clone(), launch.data_directory(), launch.service, on_wait)
+    /// Like [`Rejoin::attempt`], without a report or a pause.
+    pub(super) async fn try_once(&mut self, loss: &StartError) -> Result<(), Setback> {
+        self.check_other_nodes(loss)?;
+        let client = self.client()?;
+        let outcome = self.replace_data(loss, &client).await;
+        client.close().await;
+        outcome
     }
 
-    fn with(config: NodeConfig, data: PathBuf, service: AnyService, on_wait: WaitReport) -> Self {
+    pub(super) fn with(
+        config: NodeConfig,
+        data: PathBuf,
+        service: AnyService,
+        on_wait: WaitReport,
+    ) -> Self {
         let reported = String::new();
         Rejoin { config, data, service, credentials: None, on_wait, reported, delay: DELAY_MIN }
     }

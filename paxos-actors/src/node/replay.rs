@@ -13,6 +13,7 @@ use thiserror::Error;
 
 use crate::actors::state::database::folder::database_of;
 use crate::config::start_error::StartError;
+use crate::database::Opener;
 use crate::database::{applied_position_of, head_of};
 use crate::log::{Directory, SnapshotContent, Snapshots, snapshot_name};
 use crate::runtime::service::{AnyService, ApplyError, BoxedReplica, panics};
@@ -152,15 +153,17 @@ impl LogReplay {
         Ok(replay)
     }
 
-    /// Gives a replica with an empty state a new database below `scratch`.
+    /// Gives a replica with an empty state a new database below `scratch`. Without an `opener`, it
+    /// has the default configuration.
     pub(super) fn with_new_database(
         mut replica: BoxedReplica,
+        opener: Option<&Opener>,
         cluster: ClusterId,
         scratch: &Path,
     ) -> io::Result<Self> {
         let folder = tempfile::tempdir_in(scratch)?;
         let database = replica.database().ok_or(io::ErrorKind::Unsupported)?;
-        database.attach(database.opener().open(folder.path(), false)?.0);
+        database.attach(opener.unwrap_or(&database.opener()).open(folder.path(), false)?.0);
         Ok(LogReplay::new(replica, cluster, folder))
     }
 
@@ -194,7 +197,7 @@ impl LogReplay {
         Ok(LogReplay::new(replica, cluster, folder))
     }
 
-    fn new(replica: BoxedReplica, cluster: ClusterId, folder: TempDir) -> Self {
+    pub(super) fn new(replica: BoxedReplica, cluster: ClusterId, folder: TempDir) -> Self {
         LogReplay {
             replica,
             cluster,

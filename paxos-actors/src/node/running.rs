@@ -19,6 +19,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::config::NodeConfig;
 use super::external_detector::ExternalDetector;
+use super::formation::start_duties;
 use super::launch::Launch;
 use super::start_watch::StartWatch;
 use super::thread_reserve::{HTTP_THREADS, TASK_THREADS, ThreadReserve};
@@ -96,6 +97,9 @@ impl RunningNode {
                 settings.clone(),
                 supervision,
             )?;
+            if let Some(plan) = launch.formation.clone() {
+                start_duties(plan, launch.config.clone(), launch.data_directory(), &node.graph);
+            }
             let has_room = ThreadReserve::start(http_threads).map(drop);
             drop(watch);
             drop(reserve);

@@ -4,7 +4,7 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 
 use paxos_core::internal::{DropGate, GateDecision, GateOptions};
-use paxos_core::{ClusterId, Configurations, ForkCheck, NodeId, Recovered, Slot, StateMachine};
+use paxos_core::{Configurations, ForkCheck, Recovered, Slot, StateMachine};
 
 use super::replay::{LogReplay, LogReplayError, failed};
 use crate::actors::state::database::folder::{CONVERTED, LIVE};
@@ -12,8 +12,8 @@ use crate::config::folders::DATA;
 use crate::config::start_error::StartError;
 use crate::log::stored_gate::StoredGate;
 use crate::log::{
-    DataIdentity, Directory, DirectoryLock, Disk, FrameKey, IDENTITY, OpenError, SNAPSHOTS,
-    SnapshotContent, read_identity, salvage, snapshot_end, snapshot_name,
+    DataIdentity, Directory, DirectoryLock, Disk, FrameKey, IDENTITY, SNAPSHOTS, SnapshotContent,
+    read_any_identity, salvage, snapshot_end, snapshot_name,
 };
 use crate::runtime::service::AnyService;
 
@@ -59,15 +59,8 @@ impl StoppedNode {
     /// If its node is running, if it has another service, or if its identity file is unusable.
     pub fn open<S: StateMachine>(data: &Path) -> Result<Self, StartError> {
         let _lock = DirectoryLock::acquire_to_read(data)?;
-        let mut cluster = ClusterId(0);
-        let mut node = NodeId(0);
-        let (identity, state) = loop {
-            match read_identity(&mut Directory::new(data), cluster, node) {
-                Err(OpenError::OtherCluster { found, .. }) => cluster = found,
-                Err(OpenError::OtherNode { found, .. }) => node = found,
-                read => break read?,
-            }
-        };
+        let (identity, state) = read_any_identity(&mut Directory::new(data))?;
+        let node = identity.node;
         let service = AnyService::newest_of::<S>();
         service.check_runs(&identity.genesis.service, identity.genesis.service_version)?;
         let forks = ForkCheck::new(node, &state.ancestry.forks);

@@ -251,7 +251,11 @@ async fn watch(ends: &HandleEnds, node: &mut RunningNode) -> Failure {
     let router = node.graph.actors.router.clone();
     let mut reports = router.upkeep.status.subscribe();
     loop {
-        let leadership = Leadership::of(&reports.borrow_and_update());
+        let mut leadership = Leadership::of(&reports.borrow_and_update());
+        // A cluster that is forming may never open, so the work of its leader must not begin.
+        if leadership.fencing_number.is_some() && router.is_forming() {
+            leadership.fencing_number = None;
+        }
         ends.publish(leadership);
         tokio::select! {
             biased;

@@ -21,7 +21,7 @@ use crate::database::state_machine::PlainFileCounts;
 use crate::database::{AnyDatabase, DiskStateMachine, OnDisk, applied_position_of};
 use crate::log::{SNAPSHOTS, SnapshotContent};
 use crate::runtime::clock::Clock;
-use crate::runtime::service::AnyService;
+use crate::runtime::service::{AnyService, BoxedReplica};
 
 /// An import checks the free space after this many bytes.
 const READ_BYTES: usize = 1 << 20;
@@ -99,18 +99,24 @@ pub fn read_plain_file<S: StateMachine>(
     version: Option<u32>,
     scratch: &Path,
 ) -> io::Result<(PathBuf, Option<PlainFileCounts>)> {
+    let replica = empty_replica(&AnyService::newest_of::<S>(), S::VERSION)?;
+    let mut replay = LogReplay::with_new_database(replica, None, cluster, scratch)?;
+    let counts = database_of(&mut *replay.replica).usable()?.read_plain_file(file, version)?;
+    Ok((replay.save(scratch).map_err(io::Error::other)?, counts))
+}
+
+/// A replica with the empty state of a service, from which a cluster can be restored.
+pub(super) fn empty_replica(service: &AnyService, version: u32) -> io::Result<BoxedReplica> {
     // A restore replaces the members, and needs at least one slot.
     let membership = Membership::of_voters([(NodeId(1), "localhost:1".to_owned())]);
-    let membership = membership.map_err(io::Error::other)?.with_service(S::NAME, S::VERSION);
-    let replica = AnyService::newest_of::<S>().recover(None, Configurations::genesis(membership));
+    let membership = membership.map_err(io::Error::other)?.with_service(service.name, version);
+    let replica = service.recover(None, Configurations::genesis(membership));
     let mut replica = replica.map_err(io::Error::other)?;
     replica
         .apply(Slot::FIRST, &Value::Noop, None)
         .map_err(StartError::from)
         .map_err(io::Error::other)?;
-    let mut replay = LogReplay::with_new_database(replica, cluster, scratch)?;
-    let counts = database_of(&mut *replay.replica).usable()?.read_plain_file(file, version)?;
-    Ok((replay.save(scratch).map_err(io::Error::other)?, counts))
+    Ok(replica)
 }
 
 /// Makes a snapshot with a database from the state of a service in memory, and returns its path.
@@ -132,7 +138,7 @@ pub fn convert_state<Old: StateMachine, D: DiskStateMachine<Reply = Old::Reply>>
     let replica = Replica::<Old>::restore_verified(&current).map_err(io::Error::other)?;
     drop(state);
     let (old, replica) = change_service::<Old, OnDisk<D>>(replica);
-    let mut replay = LogReplay::with_new_database(Box::new(replica), cluster, scratch)?;
+    let mut replay = LogReplay::with_new_database(Box::new(replica), None, cluster, scratch)?;
     convert(old, database_of(&mut *replay.replica).typed()?)?;
     replay.save(scratch).map_err(io::Error::other)
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use paxos_core::{Ballot, ElectionPhase, LeaderChange, Manifest, Slot, Time};
+use paxos_net::wire::PeerDetails;
 use paxos_net::{CommandRate, HealthFinding};
 use tokio::time::Instant;
 
@@ -37,6 +38,7 @@ pub(crate) struct Gauges {
     dropped: AtomicU64,
     histograms: OnceLock<Histograms>,
     http_url: OnceLock<String>,
+    formation: OnceLock<PeerDetails>,
 }
 
 /// Receives durations for the metrics of a node.
@@ -325,6 +327,15 @@ impl Gauges {
     /// Messages were dropped because a queue or the disk was full.
     pub(crate) fn count_dropped(&self, count: u64) {
         self.dropped.fetch_add(count, Ordering::Relaxed);
+    }
+
+    /// The node has started from a list of peers.
+    pub(crate) fn set_formation(&self, details: PeerDetails) {
+        self.formation.set(details).ok();
+    }
+
+    pub(crate) fn formation(&self) -> Option<PeerDetails> {
+        self.formation.get().cloned()
     }
 
     pub(crate) fn http_url(&self) -> Option<String> {

@@ -47,7 +47,7 @@ pub(crate) fn details(router: &Router, service_version: u32) -> NodeDetails {
         stall(router),
         space(router).or_else(|| large_log(router)),
         no_leader(router),
-        rejoin(router),
+        forming(router).or_else(|| rejoin(router)),
         long_call(router),
         wrong_date(router),
     ];
@@ -201,6 +201,22 @@ fn wrong_date(router: &Router) -> Option<(Symptom, String)> {
 fn no_leader(router: &Router) -> Option<(Symptom, String)> {
     let text = "it knows no leader: wait for an election, or read `leader history`";
     router.gauges.lacks_leader_for(UNREADY_AFTER).then(|| (Symptom::NoLeader, text.to_owned()))
+}
+
+fn forming(router: &Router) -> Option<(Symptom, String)> {
+    let peers = router.peers.get().filter(|_| router.is_forming())?;
+    let links = peers.links.report();
+    let known = peers.known().configurations;
+    let members = known.newest().1.members.iter();
+    let missing = members.filter(|(node, _)| links.get(node).is_some_and(|link| !link.up));
+    let missing: Vec<_> = missing.map(|(_, member)| member.address.as_str()).collect();
+    let advice = if missing.is_empty() {
+        "wait until they have the state".to_owned()
+    } else {
+        format!("start {}, or read its log", missing.join(" and "))
+    };
+    let text = format!("its cluster is new, and takes no commands until all peers vote: {advice}");
+    Some((Symptom::Forming, text))
 }
 
 fn rejoin(router: &Router) -> Option<(Symptom, String)> {

@@ -4,9 +4,11 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use parking_lot::Mutex;
+use paxos_core::internal::{is_forming, refuses_clients};
 use paxos_core::roles::election::successor::successors;
 use paxos_core::{
-    ExtendedMessage, Heartbeat, HostedRoles, Life, MembershipStatus, NodeId, PeerRun, Slot,
+    ExtendedMessage, Heartbeat, HostedRoles, Life, Membership, MembershipStatus, NodeId, PeerRun,
+    Slot,
 };
 use paxos_net::internal::end_former_lives;
 use paxos_net::protocol::{Hello, PeerRefusal};
@@ -29,6 +31,9 @@ pub struct Peers {
     /// The heartbeat of each peer that has arrived last.
     heartbeats: Mutex<BTreeMap<NodeId, Heartbeat>>,
     memberships: Mutex<Memberships>,
+    /// Whether a formation has founded the cluster. Only then does its mark in a membership count,
+    /// because programs of earlier releases could set that value.
+    is_of_formation: bool,
 }
 
 /// What a node knows about the members. A witness and a replica that lags depend on their peers.
@@ -85,7 +90,13 @@ impl Peers {
             links,
             heartbeats: Mutex::default(),
             memberships: Mutex::new(Memberships { learned: membership_status, reported: None }),
+            is_of_formation: false,
         }
+    }
+
+    /// The cluster has begun with this membership.
+    pub(crate) fn with_genesis(self, genesis: &Membership) -> Self {
+        Peers { is_of_formation: is_forming(genesis), ..self }
     }
 
     /// The ingress has received a heartbeat.
@@ -117,6 +128,12 @@ impl Peers {
     pub fn known(&self) -> MembershipStatus {
         let memberships = self.memberships.lock();
         if self.hosted.learns { memberships.learned.clone() } else { memberships.newest().clone() }
+    }
+
+    /// Whether the cluster is still forming, for a node that has applied the slots below `next`.
+    pub(crate) fn refuses_clients(&self, next: Slot) -> bool {
+        self.is_of_formation
+            && refuses_clients(&self.memberships.lock().newest().configurations, next)
     }
 
     /// The lives of the members that have rejoined, in the newest membership.

@@ -13,7 +13,7 @@ use futures_util::FutureExt;
 use paxos_core::upkeep::UpkeepInput;
 use paxos_core::{
     Configurations, Envelope, ExtendedInput, LearnerMessage, LocalMessage, Membership,
-    MembershipStatus, Message, NodeId, RoleKind, Time, receivers,
+    MembershipStatus, Message, NodeId, RoleKind, Slot, Time, receivers,
 };
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::sync::watch;
@@ -381,6 +381,12 @@ impl Router {
         });
     }
 
+    /// Whether the cluster has yet to open, as far as this node knows.
+    pub(crate) fn is_forming(&self) -> bool {
+        let next = self.upkeep.status().replica.map_or(Slot::FIRST, |replica| replica.next);
+        self.peers.get().is_some_and(|peers| peers.refuses_clients(next))
+    }
+
     /// Reports that the node cannot continue.
     pub fn fail(&self, failure: Failure) {
         if !self.stop.has_begun() {
@@ -400,7 +406,7 @@ mod tests {
 
     use actix::{Actor, Context, Handler};
     use bytes::Bytes;
-    use paxos_core::{Ballot, Batch, Effect, Slot, Value};
+    use paxos_core::{Ballot, Batch, Effect, Value};
 
     use super::*;
     use crate::actors::log::tests::{Nobody, router};

@@ -57,7 +57,7 @@ async fn an_admin_adds_promotes_and_removes_a_node() {
 
     let admin = admin_with("admin");
     let change = admin.add(&address, MemberRole::Learner).await.unwrap();
-    assert_eq!(change.added, Some((NodeId(2), cluster.folder(2))));
+    assert_eq!((change.added, change.folder), (Some(NodeId(2)), Some(cluster.folder(2))));
     assert_says(admin.promote(NodeId(2)).await.unwrap_err(), &["has caught up", "`forced`"]);
     let second = spawn(&cluster, 2).await;
     assert_eq!(second.client().query(&()).await, Ok(7));

@@ -7,6 +7,7 @@ mod compat;
 mod database;
 mod election_policy;
 mod external_detector;
+mod formation;
 mod handle;
 mod handle_operations;
 mod http;

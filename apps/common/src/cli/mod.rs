@@ -8,6 +8,7 @@ pub mod logging;
 pub mod options;
 pub mod outage;
 pub mod output;
+pub(crate) mod peers;
 pub mod policy;
 pub(crate) mod progress;
 pub mod signals;

@@ -22,6 +22,7 @@ use crate::cli::app::block_on;
 use crate::cli::exit::{Exit, Fault, of_call};
 use crate::cli::outage::with_stuck_service;
 use crate::cli::output::Output;
+use crate::cli::peers;
 
 #[doc(hidden)]
 pub use crate::compat::in_options::*;
@@ -38,8 +39,8 @@ pub const CLIENT_FOLDER: &str = "client";
 const ADMIN_FOLDER: &str = "admin";
 
 /// The variables that describe the node of this host. They do not apply to the nodes of a demo.
-pub(crate) const NODE_VARIABLES: [&str; 4] =
-    ["PAXOS_NODE_FOLDER", "PAXOS_DATA_DIR", "PAXOS_BIND", "PAXOS_HTTP"];
+pub(crate) const NODE_VARIABLES: [&str; 5] =
+    [peers::PEERS_VARIABLE, "PAXOS_NODE_FOLDER", "PAXOS_DATA_DIR", "PAXOS_BIND", "PAXOS_HTTP"];
 
 /// The service of this program.
 static SERVICE: OnceLock<&str> = OnceLock::new();
@@ -53,7 +54,8 @@ pub fn declare_service<S: StateMachine>() {
 /// The option `--cluster`.
 #[derive(Args, Clone, Debug, Default)]
 pub struct ClusterOption {
-    /// The cluster file [env: PAXOS_CLUSTER] [default: ./cluster.toml]
+    /// The cluster file, or `peers` for the cluster of PAXOS_PEERS [env: PAXOS_CLUSTER] [default:
+    /// peers if that variable is set, else ./cluster.toml]
     #[arg(long, value_name = "FILE")]
     pub cluster: Option<PathBuf>,
 
@@ -73,6 +75,12 @@ impl ClusterOption {
         };
         self.cluster.clone().unwrap_or(default)
     }
+
+    /// Whether `PAXOS_PEERS` names the cluster. It takes precedence over `PAXOS_CLUSTER`, which
+    /// packages and images set. Commands that start their own nodes need `--cluster peers`.
+    pub(crate) fn uses_peers(&self) -> bool {
+        self.cluster.as_ref().is_none_or(|path| path.as_os_str() == "peers") && peers::has_peers()
+    }
 }
 
 /// The options of every command that reads the folder of a node on this machine.
@@ -80,9 +88,17 @@ impl ClusterOption {
 pub struct NodeOptions {
     /// The number of the node, as in the cluster file
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
-    #[arg(env = "PAXOS_NODE")]
+    #[arg(env = "PAXOS_NODE", default_value = peers::own_node())]
+    #[arg(required = peers::own_node().is_none())]
     pub node: u64,
 
+    #[command(flatten)]
+    files: NodeFiles,
+}
+
+/// Where a node has its files.
+#[derive(Args, Clone, Debug)]
+pub(crate) struct NodeFiles {
     #[command(flatten)]
     at: ClusterOption,
 
@@ -95,18 +111,11 @@ pub struct NodeOptions {
     data_dir: Option<PathBuf>,
 }
 
-impl NodeOptions {
-    /// Reads the configuration of the node from the cluster file.
-    ///
-    /// # Errors
-    /// If the cluster file is missing or invalid, or does not contain the node.
-    pub fn config(&self) -> Result<NodeConfig, StartError> {
-        NodeConfig::load(&self.at.path(), NodeId(self.node), self.identity.clone())
-    }
-
-    /// The data directory of the node with this configuration.
-    pub fn data_dir(&self, config: &NodeConfig) -> PathBuf {
-        self.data_dir.clone().unwrap_or_else(|| config.folder.join(DATA))
+impl NodeFiles {
+    /// The options of the node with this number in the cluster file, even with `PAXOS_PEERS`.
+    pub(crate) fn of_node(&self, node: u64) -> NodeOptions {
+        let at = ClusterOption { cluster: Some(self.cluster_path()), ..self.at.clone() };
+        NodeOptions { node, files: NodeFiles { at, ..self.clone() } }
     }
 
     /// Gives a node the data directory of these options, if they name one.
@@ -119,11 +128,43 @@ impl NodeOptions {
         self.at.path()
     }
 
+    pub(crate) fn uses_peers(&self) -> bool {
+        self.at.uses_peers()
+    }
+}
+
+impl NodeOptions {
+    /// Reads the configuration of the node from the cluster file.
+    ///
+    /// # Errors
+    /// If the cluster file is missing or invalid, or does not contain the node.
+    pub fn config(&self) -> Result<NodeConfig, StartError> {
+        let folder = self.files.identity.clone().or_else(|| self.folder_of_peer());
+        NodeConfig::load(&self.cluster_path(), NodeId(self.node), folder)
+    }
+
+    /// The data directory of the node with this configuration.
+    pub fn data_dir(&self, config: &NodeConfig) -> PathBuf {
+        self.files.data_dir.clone().unwrap_or_else(|| config.folder.join(DATA))
+    }
+
+    /// The path of the cluster file.
+    pub(crate) fn cluster_path(&self) -> PathBuf {
+        let generated = self.folder_of_peer().map(|folder| folder.join(CLUSTER_FILE));
+        generated.unwrap_or_else(|| self.files.cluster_path())
+    }
+
+    /// The folder in which a node with a list of peers has generated its files.
+    fn folder_of_peer(&self) -> Option<PathBuf> {
+        peers::own_folder().filter(|_| self.files.uses_peers())
+    }
+
     /// These options as a part of a command line.
     pub(crate) fn words(&self) -> String {
-        let mut words = format!("--cluster {} --node {}", self.at.path().display(), self.node);
-        words.extend(self.identity.iter().map(|path| format!(" --identity {}", path.display())));
-        words.extend(self.data_dir.iter().map(|path| format!(" --data-dir {}", path.display())));
+        let NodeFiles { at, identity, data_dir } = &self.files;
+        let mut words = format!("--cluster {} --node {}", at.path().display(), self.node);
+        words.extend(identity.iter().map(|path| format!(" --identity {}", path.display())));
+        words.extend(data_dir.iter().map(|path| format!(" --data-dir {}", path.display())));
         words
     }
 }
@@ -139,7 +180,8 @@ pub struct Common {
     #[arg(long, value_name = "NODE")]
     pub via: Option<String>,
 
-    /// The folder of the client certificate [default: client/ beside the cluster file]
+    /// The folder of the client certificate [default: client/ beside the cluster file. With
+    /// PAXOS_PEERS: PAXOS_CREDENTIAL, else an admin's from PAXOS_SECRET]
     #[arg(long, value_name = "DIR")]
     pub identity: Option<PathBuf>,
 
@@ -221,18 +263,36 @@ impl Common {
         self.at.path()
     }
 
-    /// Reads the configuration of a client from the cluster file and the certificate folder.
+    /// Reads the configuration of a client from the cluster file and the certificate folder. With
+    /// `PAXOS_PEERS`, the first call in a process asks those peers instead.
     ///
     /// # Errors
-    /// If one of them is missing or invalid.
+    /// If one of the files or variables is missing or invalid, or if no member answers in time.
     pub fn client_config(&self) -> anyhow::Result<ClientConfig> {
-        let path = self.cluster_path();
-        let service = SERVICE.get().copied().unwrap_or_default();
-        let cluster = ClusterFile::load(&path)?.with_default_service(service);
-        let mut config = cluster.client(Credentials::load(&self.identity_folder())?);
-        config.via = self.via.as_deref().map(|via| address_of(via, &cluster)).transpose()?;
+        let mut config = if self.uses_peers() {
+            peers::client_config(self.identity.as_deref(), self.timeout)?
+        } else {
+            let service = SERVICE.get().copied().unwrap_or_default();
+            let cluster = self.cluster_file()?.with_default_service(service);
+            cluster.client(Credentials::load(&self.identity_folder())?)
+        };
+        config.via = self.via.as_deref().map(|via| address_of(via, &config)).transpose()?;
         config.timeout = self.timeout;
         Ok(config)
+    }
+
+    /// Whether `PAXOS_PEERS` names the cluster, so that there is no cluster file.
+    pub(crate) fn uses_peers(&self) -> bool {
+        self.at.uses_peers()
+    }
+
+    /// The cluster file. With `PAXOS_PEERS`, it has the present members and default settings.
+    pub(crate) fn cluster_file(&self) -> anyhow::Result<ClusterFile> {
+        if !self.uses_peers() {
+            return Ok(ClusterFile::load(&self.cluster_path())?);
+        }
+        let ClientConfig { cluster, service, nodes, .. } = self.client_config()?;
+        Ok(ClusterFile::new(cluster, &service, nodes))
     }
 
     /// The folder of the client certificate.
@@ -302,6 +362,10 @@ impl Common {
     /// Adds the folder of the admin's certificate to an error if the command needs it.
     fn with_advice(&self, error: anyhow::Error) -> anyhow::Error {
         match error.downcast_ref() {
+            Some(ClientError::Refused(Refused::NotAllowed { .. })) if self.uses_peers() => {
+                let message = format!("{error}: use PAXOS_SECRET, or the credential of an admin");
+                Fault::new(Exit::Certificate, message).into()
+            }
             Some(ClientError::Refused(Refused::NotAllowed { .. })) => {
                 let folder = self.cluster_path().with_file_name(ADMIN_FOLDER);
                 let message = format!("{error}: use --identity {}", folder.display());
@@ -315,8 +379,9 @@ impl Common {
     fn checked_config(&self) -> anyhow::Result<ClientConfig> {
         let config = self.client_config()?;
         if let Some(warning) = config.credentials.expiry_warning(SystemTime::now()) {
-            let folder = self.identity_folder();
-            let folder = folder.display();
+            let folder = self.identity_folder().display().to_string();
+            let is_in_variable = self.uses_peers() && self.identity.is_none();
+            let folder = if is_in_variable { "PAXOS_CREDENTIAL" } else { &folder };
             let warning = warning.with_advice("renew it");
             tracing::warn!(target: LOG_TARGET, "the certificate in {folder} {warning}");
         }
@@ -341,10 +406,9 @@ pub fn with_client<T>(
 }
 
 /// The address of a node that is given by its address or its number.
-fn address_of(via: &str, cluster: &ClusterFile) -> Result<String, Fault> {
+fn address_of(via: &str, config: &ClientConfig) -> Result<String, Fault> {
     let Ok(number) = via.parse() else { return Ok(via.to_owned()) };
-    let address = cluster.address(NodeId(number)).map(str::to_owned);
-    address.ok_or_else(|| {
+    config.nodes.get(&NodeId(number)).cloned().ok_or_else(|| {
         let file = "the cluster file contains no node";
         Fault::new(Exit::Configuration, format!("{file} {number}"))
     })

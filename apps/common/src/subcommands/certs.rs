@@ -1,5 +1,7 @@
 //! `certs`: creates, shows, renews and revokes certificates. Changes need only the folder `ca/`
-//! beside the cluster file, not a running cluster.
+//! beside the cluster file, or the secret, and no running cluster.
+
+mod of_secret;
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -12,12 +14,14 @@ use paxos_actors::{ClusterFile, node_folder};
 use paxos_core::NodeId;
 use paxos_net::authority::LEAF_LIFE;
 use paxos_net::certs::{self, CERTIFICATE_FILE, CertsError};
+use paxos_net::identity::ANY_CLUSTER;
 use paxos_net::pki::ExpiryWarning;
 use paxos_net::{
     Authority, CertificateReport, Credentials, HostName, Identity, IdentityRole, Serial,
 };
 use serde::Serialize;
 
+use self::of_secret::{CREDENTIAL_FILE, needs_no_files};
 use crate::cli::exit::{Exit, Fault};
 use crate::cli::options::{ClusterOption, Common};
 use crate::cli::output::Output;
@@ -54,6 +58,12 @@ Examples:
   {app} certs renew --all --cluster my-cluster/cluster.toml
   {app} certs retire-ca --cluster my-cluster/cluster.toml";
 
+const EXPORT_EXAMPLES: &str = "\
+Examples:
+  {app} certs export my-cluster
+  {app} certs new node 1 --cluster my-cluster/cluster.toml
+  {app} certs replace-ca --cluster my-cluster/cluster.toml";
+
 /// The arguments of `certs`.
 #[derive(Args, Debug)]
 pub struct CertsCommand {
@@ -77,6 +87,10 @@ enum Action {
     /// The name identifies the user, for example as the author of messages. Commands use the
     /// certificate with --identity FOLDER. A node needs a new certificate only if its old one was
     /// lost or revoked: `init` and `members add` create the first one.
+    ///
+    /// With PAXOS_PEERS and PAXOS_SECRET, the folder is created in the current one. Its file
+    /// `credential` has the value for PAXOS_CREDENTIAL, which is valid in every cluster with that
+    /// secret.
     #[command(after_help = NEW_EXAMPLES)]
     New {
         /// What the certificate allows
@@ -141,6 +155,18 @@ enum Action {
         #[command(flatten)]
         at: ClusterOption,
     },
+    /// Write the authority of PAXOS_SECRET and a cluster file, to continue without the secret
+    ///
+    /// The folder gets ca/, client/, admin/ and cluster.toml, as after `init`. The cluster file has
+    /// default settings: for nodes, use the one that each of them has generated.
+    #[command(after_help = EXPORT_EXAMPLES)]
+    Export {
+        /// A new or empty folder
+        #[arg(value_name = "DIR")]
+        folder: PathBuf,
+        #[command(flatten)]
+        common: Common,
+    },
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
@@ -194,6 +220,39 @@ impl CertsCommand {
     pub fn run(&self, output: &Output) -> anyhow::Result<Exit> {
         match &self.action {
             Action::Show { common } => show(common, output)?,
+            Action::New { kind, name, validity, names, at } if at.uses_peers() => {
+                let identity = match kind {
+                    Kind::Client => Identity::client(ANY_CLUSTER, name).map_err(usage)?,
+                    Kind::Admin => Identity::admin(ANY_CLUSTER, name).map_err(usage)?,
+                    Kind::Node => return Err(needs_no_files("each node issues its certificate")),
+                };
+                names.require_node(&identity)?;
+                let folder = user_folder(Path::new(""), name)?;
+                of_secret::issue(identity.role, validity.life(), &folder)?;
+                print(output, &folder)?;
+                let file = folder.join(CREDENTIAL_FILE);
+                output
+                    .message(format_args!("{} has the value for PAXOS_CREDENTIAL", file.display()));
+            }
+            Action::Renew { at, .. } if at.uses_peers() => {
+                return Err(needs_no_files(
+                    "nodes renew their certificates, and users get `certs new`",
+                ));
+            }
+            Action::Revoke { at, .. } if at.uses_peers() => {
+                return Err(needs_no_files(
+                    "add the serial numbers of its credentials to PAXOS_REVOKED on every host",
+                ));
+            }
+            Action::ReplaceCa { at } | Action::RetireCa { at } if at.uses_peers() => {
+                return Err(needs_no_files("rotate PAXOS_SECRET instead"));
+            }
+            Action::Export { folder, common } => {
+                of_secret::export(common, folder)?;
+                for folder in folders(folder)? {
+                    print(output, &folder)?;
+                }
+            }
             Action::New { kind, name, validity, names, at } => {
                 let beside = beside(&at.path());
                 let file = ClusterFile::load(&at.path())?;
@@ -399,6 +458,11 @@ fn show(common: &Common, output: &Output) -> anyhow::Result<()> {
             return Ok(());
         }
     };
+    let difference = if common.uses_peers() {
+        "has other secrets, revocations or further authorities than this client"
+    } else {
+        "uses another ca.pem than this client: copy the newest one to it"
+    };
     for (node, report) in reports {
         match report {
             Ok(report) => {
@@ -406,10 +470,7 @@ fn show(common: &Common, output: &Output) -> anyhow::Result<()> {
                 let name = format!("peer/{}", node.0);
                 print_line(output, &place, None, name, &report.certificate, &[])?;
                 if own.as_ref().is_ok_and(|own| own.trust != report.certificate.trust) {
-                    output.message(format_args!(
-                        "node {} uses another ca.pem than this client: copy the newest one to it",
-                        node.0
-                    ));
+                    output.message(format_args!("node {} {difference}", node.0));
                 }
             }
             Err(error) => output.message(format_args!("node {}: {}", node.0, error.reason())),

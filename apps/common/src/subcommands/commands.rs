@@ -34,7 +34,7 @@ Examples:
 
 const SERVE_EXAMPLES: &str = "\
 Examples:
-  {app} serve --cluster my-cluster/cluster.toml --node 1
+  {app} serve    # with PAXOS_PEERS=h1:7400,h2:7400,h3:7400, PAXOS_SECRET and PAXOS_DIR
   {app} serve --cluster my-cluster/cluster.toml --node 1 --http 127.0.0.1:8401
   {app} serve --node 3 --bind 0.0.0.0:7400 --data-dir /var/lib/{app}/data";
 
@@ -130,8 +130,14 @@ pub enum ClusterCommand {
     Init(InitCommand),
     /// Run a node
     ///
-    /// The same command serves for the first start and for every restart. A node that has lost its
-    /// data does not start, unless it may rejoin.
+    /// The same command serves for the first start and for every restart. With the variables
+    /// PAXOS_PEERS (the addresses of all hosts), PAXOS_SECRET (from `openssl rand -hex 32`) and
+    /// PAXOS_DIR (an existing folder), the hosts form their cluster, and one that has lost its data
+    /// rejoins. PAXOS_ADDRESS names the entry of this host if its name and addresses do not. Once
+    /// the cluster exists, set PAXOS_CLUSTER_ID, so that empty disks never found another one.
+    ///
+    /// With --node, the node uses the files of `init`. If it has lost its data, it does not start
+    /// unless it may rejoin.
     #[command(after_help = SERVE_EXAMPLES)]
     Serve(ServeCommand),
     /// Show the leader, the progress of each node, and how many failures the cluster survives
@@ -216,7 +222,7 @@ impl ClusterCommand {
     ) -> anyhow::Result<Exit> {
         match self {
             ClusterCommand::Init(init) => init.run::<S>(preset, output),
-            ClusterCommand::Serve(serve) => serve.run_as(nodes),
+            ClusterCommand::Serve(serve) => serve.run_as(preset, nodes),
             ClusterCommand::Status(status) => status.run(output),
             ClusterCommand::Dash(dash) => dash.run(),
             ClusterCommand::Doctor(doctor) => doctor.run::<S>(output),

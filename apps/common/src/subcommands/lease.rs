@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use paxos_actors::{ClusterFile, InitError, LEASE_LIMITS};
+use paxos_actors::{InitError, LEASE_LIMITS};
 use paxos_core::{ElectionOptions, format_duration, parse_duration};
 use paxos_net::client::LeaseStatus;
 use serde::Serialize;
@@ -129,7 +129,7 @@ fn parse_choice(text: &str) -> Result<LeaseChoice, String> {
 }
 
 fn fix(length: Duration, common: &Common, output: &Output) -> anyhow::Result<LeaseStatus> {
-    let election = ClusterFile::load(&common.cluster_path())?.election;
+    let election = common.cluster_file()?.election;
     let status = common.with_client(async |client| Ok(client.fix_lease(length).await?))?;
     if let Some(warning) = failover_warning(length, &election) {
         output.message(warning);

@@ -38,7 +38,16 @@ impl<S: StateMachine> NodeSetup<S> {
 
     pub(super) fn node(&self, mut config: NodeConfig) -> NodeBuilder<S> {
         config.routes.splice(..0, self.routes.iter().copied());
-        self.options.iter().fold(config.into(), |node, option| option(node))
+        self.with_options(config.into())
+    }
+
+    /// Gives a node without routes those of the program, and its options.
+    pub(super) fn complete(&self, node: NodeBuilder<S>) -> NodeBuilder<S> {
+        self.with_options(self.routes.iter().copied().fold(node, NodeBuilder::routes))
+    }
+
+    fn with_options(&self, node: NodeBuilder<S>) -> NodeBuilder<S> {
+        self.options.iter().fold(node, |node, option| option(node))
     }
 }
 

@@ -8,19 +8,20 @@ use std::time::Duration;
 use clap::Args;
 use clap::builder::BoolishValueParser;
 use paxos_actors::http::Routes;
-use paxos_actors::internal::in_supervised_process;
-use paxos_actors::{NodeBuilder, NodeHandle, StartError};
+use paxos_actors::internal::{in_supervised_process, with_backup_reader};
+use paxos_actors::{Node, NodeBuilder, NodeConfig, NodeHandle, PeerConfig, Preset, StartError};
 use paxos_core::StateMachine;
 use sd_notify::NotifyState;
 use tokio::sync::SetOnce;
 use tracing::{info, warn};
 
-use crate::cli::exit::Exit;
-use crate::cli::options::{NodeOptions, parse_seconds};
+use crate::cli::exit::{Exit, Fault};
+use crate::cli::options::{NodeFiles, NodeOptions, parse_seconds};
 use crate::cli::output::announce;
 use crate::cli::signals::{Signals, stdin_closed, survive_hangup};
 use crate::local_cluster::controls;
 use crate::local_cluster::cut_off::CutOff;
+use crate::subcommands::backup::{LogMoment, backup_reader};
 use crate::subcommands::migrate;
 use crate::subcommands::node_setup::{NodeSetup, NodeTasks, prepare_process, stop_in_time};
 
@@ -36,8 +37,17 @@ const START_TIME: Duration = Duration::from_secs(90);
 /// The arguments of `serve`.
 #[derive(Args, Debug)]
 pub struct ServeCommand {
+    /// The number of the node, as in the cluster file. Omit it with PAXOS_PEERS
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
+    #[arg(env = "PAXOS_NODE")]
+    node: Option<u64>,
+
     #[command(flatten)]
-    node: NodeOptions,
+    files: NodeFiles,
+
+    /// With PAXOS_RESTORE: the last slot or the date to restore, as for `restore --until`
+    #[arg(long, value_name = "SLOT|DATE", env = "PAXOS_RESTORE_UNTIL")]
+    restore_until: Option<LogMoment>,
 
     /// Listen on this address instead of the node's address in the cluster file
     #[arg(long, value_name = "IP:PORT", value_parser = parse_local_address, env = "PAXOS_BIND")]
@@ -80,20 +90,22 @@ impl ServeCommand {
     /// # Errors
     /// The reason why the node could not start or had to stop.
     pub fn run<S: StateMachine + Unpin>(&self, routes: Routes) -> anyhow::Result<Exit> {
-        self.run_as(&NodeSetup::<S>::with_routes(routes))
+        self.run_as(Preset::default(), &NodeSetup::<S>::with_routes(routes))
     }
 
-    pub(crate) fn run_as<S: StateMachine>(&self, setup: &NodeSetup<S>) -> anyhow::Result<Exit> {
+    /// `preset` has the default settings of a node with a list of peers.
+    pub(crate) fn run_as<S: StateMachine>(
+        &self,
+        preset: Preset,
+        setup: &NodeSetup<S>,
+    ) -> anyhow::Result<Exit> {
         prepare_process::<S>();
-        let mut config = self.node.config()?;
-        config.bind = self.bind;
-        config.http = self.http.or(config.http);
+        let options = self.node.map(|node| self.files.of_node(node));
         let cut_off = CutOff::default();
-        if self.demo {
-            config.routes.push(controls::ROUTES);
-            config.network.sockets = Arc::new(cut_off.clone());
-            controls::POLICY.set(config.cluster.election.policy).ok();
-        }
+        let node = match &options {
+            Some(options) => setup.node(self.config_of_file(options, &cut_off)?),
+            None => setup.complete(self.node_of_peers(preset)?),
+        };
         let runtime = actix_rt::System::new();
         let mut signals = runtime.block_on(async {
             if self.demo {
@@ -103,7 +115,7 @@ impl ServeCommand {
             Signals::catch()
         })?;
         let started = runtime.block_on(async {
-            let node = self.node.with_data_dir(setup.node(config));
+            let node = self.files.with_data_dir(node);
             let node = if self.never_drop { node.never_drop() } else { node };
             let node = if self.restart_after_panics { node.restart_after_panics() } else { node };
             match self.wait_for_addresses(node, &mut signals).await? {
@@ -111,10 +123,45 @@ impl ServeCommand {
                 None => Ok(None),
             }
         });
-        match started.map_err(|error| migrate::with_command(error, &self.node))? {
-            Some(node) => self.serve(&runtime, &node, &setup.tasks, signals),
-            None => Ok(Exit::Done),
+        match (started, &options) {
+            (Ok(Some(node)), _) => self.serve(&runtime, &node, &setup.tasks, signals),
+            (Ok(None), _) => Ok(Exit::Done),
+            (Err(error), Some(options)) => Err(migrate::with_command(error, options)),
+            (Err(error), None) => Err(error.into()),
         }
+    }
+
+    fn config_of_file(
+        &self,
+        options: &NodeOptions,
+        cut_off: &CutOff,
+    ) -> Result<NodeConfig, StartError> {
+        if self.files.uses_peers() {
+            warn!(target: LOG_TARGET, "PAXOS_PEERS has no effect beside --node or PAXOS_NODE");
+        }
+        let mut config = options.config()?;
+        config.bind = self.bind;
+        config.http = self.http.or(config.http);
+        if self.demo {
+            config.routes.push(controls::ROUTES);
+            config.network.sockets = Arc::new(cut_off.clone());
+            controls::POLICY.set(config.cluster.election.policy).ok();
+        }
+        Ok(config)
+    }
+
+    fn node_of_peers<S: StateMachine>(&self, preset: Preset) -> anyhow::Result<NodeBuilder<S>> {
+        if !self.files.uses_peers() {
+            let text = "set PAXOS_PEERS, PAXOS_SECRET and PAXOS_DIR, or name a node of a cluster \
+                        file with --node <N>";
+            return Err(Fault::usage(text).into());
+        }
+        let mut config = PeerConfig::from_env().map_err(StartError::from)?;
+        config.preset = preset;
+        let node =
+            with_backup_reader(Node::from_peers(config), backup_reader::<S>(self.restore_until));
+        let node = self.bind.into_iter().fold(node, NodeBuilder::bind);
+        Ok(self.http.into_iter().fold(node, NodeBuilder::http))
     }
 
     /// Returns `None` if the process has to stop meanwhile.
@@ -158,15 +205,21 @@ impl ServeCommand {
         let waiting = Arc::new(SetOnce::new());
         let reported = waiting.clone();
         let node = if self.rejoin { node.rejoin() } else { node };
+        let has_peers = self.node.is_none();
         let node = node.on_rejoin_wait(move |reason| {
             reported.set(()).ok();
+            if has_peers {
+                // The operator starts the next host only once `systemctl start` has returned.
+                let status = format!("waiting for its peers: {reason}");
+                return notify_systemd(&[NotifyState::Ready, NotifyState::Status(&status)]);
+            }
             notify_systemd(&[
                 NotifyState::Status(&format!("waiting to rejoin: {reason}")),
                 NotifyState::ExtendTimeoutUsec(START_TIME.as_micros() as u32),
             ]);
         });
         let reported = waiting.clone();
-        let node = in_supervised_process(node, self.node.cluster_path(), move |reason| {
+        let node = in_supervised_process(node, self.files.cluster_path(), move |reason| {
             reported.set(()).ok();
             notify_systemd(&[NotifyState::Status(reason)]);
         });
@@ -197,7 +250,7 @@ impl ServeCommand {
         mut signals: Signals,
     ) -> anyhow::Result<Exit> {
         let mut graph = node.graph();
-        let id = self.node.node;
+        let id = node.id().0;
         let address = node.address();
         announce(ready(&graph.borrow_and_update(), id, address));
         // Not after the first election: systemd would wait for the other hosts.

@@ -23,6 +23,7 @@ use actix::{
     Actor, ActorContext, ActorFutureExt, AsyncContext, Context, Handler, ResponseActFuture,
     WrapFuture,
 };
+use paxos_core::internal::is_forming;
 use paxos_core::{
     Ballot, Effect, ElectionPhase, FrameworkVersion, LeaderChange, Membership, NodeId, RoleKind,
     Slot, Status, Time,
@@ -115,6 +116,7 @@ impl GatewayActor {
             .with_command_check(check_command)
             .with_batch_delay()
             .with_guarded_transfers();
+        request_table.set_forming(is_forming(&genesis));
         if router.actors.state.is_none() {
             request_table = request_table.without_state(genesis.replicas().collect());
         }
@@ -412,6 +414,7 @@ impl GatewayActor {
 
     fn update_from_membership(&mut self) {
         if let Some(peers) = self.router.peers.get() {
+            self.request_table.set_forming(peers.refuses_clients(self.next));
             let known = peers.known().configurations;
             if self.router.actors.state.is_none() {
                 self.request_table.set_remote_replicas(known.newest().1.replicas().collect());

@@ -102,6 +102,8 @@ pub struct RequestTable {
     remote_replicas: Option<Vec<NodeId>>,
     /// `false` after a fork.
     serves: bool,
+    /// Whether the cluster has yet to promote its listed peers.
+    is_forming: bool,
     leader: LeaderView,
     quota: RequestQuota,
     queues: RequestQueues,
@@ -135,6 +137,7 @@ impl RequestTable {
             incarnation,
             remote_replicas: None,
             serves: true,
+            is_forming: false,
             leader: LeaderView::new(options.leader_timeout),
             quota: RequestQuota::new(options.requests_max, options.bytes_max),
             queues: RequestQueues::default(),
@@ -169,6 +172,11 @@ impl RequestTable {
 
     pub(super) fn set_accepted_encodings(&mut self, encodings: Option<AcceptedEncodings>) {
         self.proposals.set_accepted_encodings(encodings);
+    }
+
+    /// A cluster that is forming refuses commands, queries and watches.
+    pub(super) fn set_forming(&mut self, is_forming: bool) {
+        self.is_forming = is_forming;
     }
 
     pub(super) fn set_known_commands(&mut self, commands: KnownCommands) {
@@ -559,6 +567,7 @@ impl RequestTable {
 
     fn is_unavailable_for(&self, call: &Call) -> bool {
         match call {
+            Call::Operate(_) | Call::Query { .. } | Call::Watch { .. } if self.is_forming => true,
             Call::Watch { .. } => !self.serves || self.leader.rejects_watchers(),
             call => !self.serves && !call.is_for_called_node(),
         }

@@ -7,6 +7,7 @@ use std::{fmt, fs};
 use paxos_core::{MemberRole, Membership, NodeId, Quorums, Slot};
 use paxos_net::internal::{add_member_addresses, measured_timeout};
 use paxos_net::protocol::MembersReport;
+use paxos_net::wire::PeerList;
 use paxos_net::{Authority, Client, ClientConfig, ClientError, Credentials, Network};
 use tokio::time::{Instant, sleep};
 
@@ -34,7 +35,8 @@ pub struct ClusterAdmin {
     client: Client,
     config: ClientConfig,
     network: Network,
-    cluster_file: PathBuf,
+    /// `None` in a cluster with a secret, where each node writes its own files.
+    cluster_file: Option<PathBuf>,
     is_forced: bool,
     advice: &'static AdminAdvice,
 }
@@ -51,8 +53,11 @@ pub struct MemberChange {
     /// Whether removed nodes are no longer needed. **Keep their disks until then**:
     /// [`ClusterAdmin::members`] shows it later.
     pub is_settled: bool,
-    /// The node that was added, and its new folder. Copy that and the cluster file to its host.
-    pub added: Option<(NodeId, PathBuf)>,
+    /// The node that was added.
+    pub added: Option<NodeId>,
+    /// Its new folder. Copy that and the cluster file to its host. In a cluster with a secret there
+    /// is none: start the host with the usual variables.
+    pub folder: Option<PathBuf>,
     /// Why the cluster file of this host still names a removed node. No member needs that edit.
     pub stale_file: Option<AdminError>,
 }
@@ -61,7 +66,7 @@ pub struct MemberChange {
 pub fn admin_of_client(
     client: Client,
     config: ClientConfig,
-    cluster_file: PathBuf,
+    cluster_file: Option<PathBuf>,
 ) -> ClusterAdmin {
     ClusterAdmin {
         client,
@@ -90,14 +95,14 @@ impl ClusterAdmin {
         node: &NodeConfig,
         local: &Client,
         credentials: Credentials,
-        cluster_file: &Path,
+        cluster_file: Option<PathBuf>,
     ) -> Result<Self, ClientError> {
         let config = ClientConfig { timeout: local.timeout(), ..node.cluster.client(credentials) };
         let client = Client::new_on(config.clone(), &node.network)?;
         let (from, addresses) = local.member_addresses();
         add_member_addresses(&client, from, &addresses);
         let client = client.with_adaptive_timeout(ClientConfig::TIMEOUT_ROUND_TRIPS);
-        let admin = admin_of_client(client, config, cluster_file.to_owned());
+        let admin = admin_of_client(client, config, cluster_file);
         Ok(ClusterAdmin { network: node.network.clone(), advice: &AdminAdvice::METHODS, ..admin })
     }
 
@@ -118,8 +123,8 @@ impl ClusterAdmin {
     }
 
     /// Adds a node with a new id to the cluster and to the cluster file, and creates its folder
-    /// beside that file. This needs the folder `ca` there. Add a voter as a learner first, and
-    /// promote it once it runs.
+    /// beside that file. This needs the folder `ca` there. A cluster with a secret needs no files.
+    /// Add a voter as a learner first, and promote it once it runs.
     pub async fn add(&self, address: &str, role: MemberRole) -> Result<MemberChange, AdminError> {
         self.change_with_new_node(address, |known| Ok(known.added(role, address.to_owned())?)).await
     }
@@ -155,15 +160,20 @@ impl ClusterAdmin {
         if !self.is_forced {
             self.check_answer(node, address).await?;
         }
-        let (_, before) = self.read_file()?;
-        ClusterFile::set_address(&self.cluster_file, node, address).map_err(invalid_address)?;
-        match self.change(|known| Ok(known.with_address(node, address.to_owned())?)).await {
+        let moved = self.change(|known| Ok(known.with_address(node, address.to_owned())?));
+        let Some(path) = &self.cluster_file else {
+            PeerList::normalise(address).map_err(AdminError::Invalid)?;
+            return moved.await;
+        };
+        let (_, before) = self.read_file(path)?;
+        ClusterFile::set_address(path, node, address).map_err(invalid_address)?;
+        match moved.await {
             Err(AdminError::Call(cause @ ClientError::ChangeOutcomeUnknown(_))) => {
                 let advice = format!("node {} may have moved: check `members list`", node.0);
                 Err(AdminError::advised(advice, cause))
             }
             Err(error) => {
-                self.restore_file(&before)?;
+                restore_file(path, &before)?;
                 Err(error)
             }
             changed => changed,
@@ -217,9 +227,11 @@ impl ClusterAdmin {
         address: &str,
         plan: impl FnOnce(&Membership) -> Result<Membership, AdminError>,
     ) -> Result<MemberChange, AdminError> {
-        let path = &self.cluster_file;
+        let Some(path) = &self.cluster_file else {
+            return self.add_empty_node(address, plan).await;
+        };
         let beside = path.parent().unwrap_or(Path::new(""));
-        let (ClusterFile { cluster, nodes, .. }, before) = self.read_file()?;
+        let (ClusterFile { cluster, nodes, .. }, before) = self.read_file(path)?;
         let authority = load_authority(beside)?;
         let known = self.client.members().await?;
         let next = plan(&known.membership)?;
@@ -236,11 +248,11 @@ impl ClusterAdmin {
         let role = next.members[&node].role;
         let identity = DataIdentity { cluster, node, genesis: known.genesis.clone(), role };
         if let Err(error) = create_node_folder_at(&folder, &authority, &identity, address) {
-            self.restore_file(&before)?;
+            restore_file(path, &before)?;
             return Err(error.into());
         }
         match self.reconfigure(&known, next).await {
-            Ok(changed) => Ok(MemberChange { added: Some((node, folder)), ..changed }),
+            Ok(changed) => Ok(MemberChange { added: Some(node), folder: Some(folder), ..changed }),
             Err(cause @ ClientError::ChangeOutcomeUnknown(_)) => {
                 let advice = format!(
                     "node {} may have been added: check `members list`; if it was not, delete {} \
@@ -251,13 +263,38 @@ impl ClusterAdmin {
                 Err(AdminError::advised(advice, cause))
             }
             Err(error) => {
-                self.restore_file(&before)?;
+                restore_file(path, &before)?;
                 fs::remove_dir_all(&folder).map_err(|error| {
                     AdminError::Disk(format!("cannot remove {}: {error}", folder.display()))
                 })?;
                 Err(error.into())
             }
         }
+    }
+
+    /// Like [`change`](Self::change), for a new node that gets its data directory through a rejoin.
+    async fn add_empty_node(
+        &self,
+        address: &str,
+        plan: impl FnOnce(&Membership) -> Result<Membership, AdminError>,
+    ) -> Result<MemberChange, AdminError> {
+        PeerList::normalise(address).map_err(AdminError::Invalid)?;
+        let mut added = None;
+        let changed = self.change(|known| {
+            let next = plan(known)?;
+            let node = *added.insert(known.next_id);
+            let others: Vec<_> =
+                next.members.keys().copied().filter(|other| *other != node).collect();
+            match next.shortfall(&others) {
+                None => Ok(next),
+                Some(shortfall) => Err(AdminError::Invalid(format!(
+                    "the new node could never join, because without it there would be {shortfall}: \
+                     add it as a learner, and promote it once it runs"
+                ))),
+            }
+        });
+        let changed = changed.await?;
+        Ok(MemberChange { added, ..changed })
     }
 
     /// If the answer is lost, the newest membership shows the outcome.
@@ -280,7 +317,14 @@ impl ClusterAdmin {
         }
         let from = result?;
         let is_settled = self.settles_in_time(from).await;
-        Ok(MemberChange { membership, from, is_settled, added: None, stale_file: None })
+        Ok(MemberChange {
+            membership,
+            from,
+            is_settled,
+            added: None,
+            folder: None,
+            stale_file: None,
+        })
     }
 
     /// Waits until the membership in effect from slot `from` has settled. With an adaptive timeout,
@@ -308,25 +352,19 @@ impl ClusterAdmin {
     }
 
     /// The cluster file, and its text.
-    fn read_file(&self) -> Result<(ClusterFile, String), AdminError> {
-        let path = self.cluster_file.display();
-        let file = ClusterFile::load(&self.cluster_file)?;
+    fn read_file(&self, path: &Path) -> Result<(ClusterFile, String), AdminError> {
+        let file = ClusterFile::load(path)?;
+        let text = fs::read_to_string(path);
+        let path = path.display();
         if file.cluster != self.config.cluster {
             return Err(AdminError::Configuration(format!("{path} belongs to another cluster")));
         }
-        let text = fs::read_to_string(&self.cluster_file);
         Ok((file, text.map_err(|error| AdminError::Disk(format!("cannot read {path}: {error}")))?))
     }
 
-    fn restore_file(&self, text: &str) -> Result<(), AdminError> {
-        ClusterFile::restore(&self.cluster_file, text).map_err(|error| {
-            AdminError::Disk(format!("cannot restore {}: {error}", self.cluster_file.display()))
-        })
-    }
-
     fn remove_from_file(&self, node: NodeId, changed: MemberChange) -> MemberChange {
-        let removed =
-            self.read_file().and_then(|_| Ok(ClusterFile::remove_node(&self.cluster_file, node)?));
+        let Some(path) = &self.cluster_file else { return changed };
+        let removed = self.read_file(path).and_then(|_| Ok(ClusterFile::remove_node(path, node)?));
         MemberChange { stale_file: removed.err(), ..changed }
     }
 }
@@ -335,6 +373,11 @@ impl fmt::Debug for ClusterAdmin {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "an admin of cluster {}", self.config.cluster)
     }
+}
+
+fn restore_file(path: &Path, text: &str) -> Result<(), AdminError> {
+    ClusterFile::restore(path, text)
+        .map_err(|error| AdminError::Disk(format!("cannot restore {}: {error}", path.display())))
 }
 
 /// A removal and an addition would lose the weight, and could change the thresholds.

@@ -2,8 +2,10 @@
 
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::ops::RangeInclusive;
+use std::path::Path;
 use std::time::Duration;
 
+use bytes::Bytes;
 use paxos_core::service::replica::service_of_snapshot;
 use paxos_core::{
     Configurations, Membership, Record, Replica, RestoreError, Slot, StateMachine, newest_version,
@@ -12,7 +14,9 @@ use paxos_core::{
 use super::{ExtendedInitOptions, InitError, InitOptions, create, plan};
 use crate::config::cluster_file::ClusterFile;
 use crate::database::Database;
-use crate::log::{Directory, Log, LogOptions, SNAPSHOTS, SnapshotContent, Snapshots, split_export};
+use crate::log::{
+    DataIdentity, Directory, Log, LogOptions, SNAPSHOTS, SnapshotContent, Snapshots, split_export,
+};
 use crate::node::legacy;
 use crate::runtime::clock::Clock;
 
@@ -76,7 +80,23 @@ pub fn init_from_file<S: StateMachine>(
 }
 
 /// Writes the export of a database, each time that it is called.
-type ExportSource<'a> = &'a mut dyn FnMut(&mut dyn Write) -> io::Result<()>;
+pub(crate) type ExportSource<'a> = &'a mut dyn FnMut(&mut dyn Write) -> io::Result<()>;
+
+/// The snapshot with which a new cluster begins.
+pub(crate) struct FirstState {
+    pub(crate) genesis: Membership,
+    next: Slot,
+    state: Bytes,
+}
+
+/// The cluster that a state moves to.
+pub(crate) struct NewCluster {
+    /// Its first membership. The version of the service becomes that of the state.
+    pub(crate) genesis: Membership,
+    /// See [`ExtendedInitOptions::overrides_lease`].
+    pub(crate) overrides_lease: bool,
+    pub(crate) clock: Clock,
+}
 
 fn restore<S: StateMachine>(
     options: &InitOptions,
@@ -84,49 +104,76 @@ fn restore<S: StateMachine>(
     state: &[u8],
     mut export: Option<ExportSource<'_>>,
 ) -> Result<(ClusterFile, Membership), InitError> {
-    let state = &*legacy::current_state::<S>(state)?;
-    // The cluster begins with the version in which the state is encoded.
-    let (runs, version) = service_of_snapshot(state)?;
-    if runs != S::NAME {
-        return Err(InitError::OtherService { runs, program: S::NAME });
+    let genesis = extended.apply(options.membership()?)?;
+    let cluster =
+        NewCluster { genesis, overrides_lease: extended.overrides_lease, clock: Clock::Machine };
+    let first = FirstState::new::<S>(state, export.is_some(), cluster)?;
+    let mut plan = plan(options, extended, S::NAME, first.genesis.service_version)?;
+    plan.genesis = first.genesis.clone();
+    create(options, plan, |identity, data| first.write(identity, data, &mut export))
+}
+
+impl FirstState {
+    /// Checks the state of a snapshot, and raises its numbers above those of all earlier clusters.
+    pub(crate) fn new<S: StateMachine>(
+        state: &[u8],
+        has_export: bool,
+        cluster: NewCluster,
+    ) -> Result<Self, InitError> {
+        let state = &*legacy::current_state::<S>(state)?;
+        // The cluster begins with the version in which the state is encoded.
+        let (runs, version) = service_of_snapshot(state)?;
+        if runs != S::NAME {
+            return Err(InitError::OtherService { runs, program: S::NAME });
+        }
+        let supports = newest_version::<S>();
+        if version > supports {
+            return Err(InitError::OldProgram { version, supports });
+        }
+        let mut replica = Replica::<S>::restore_verified(state)?;
+        if Database::of(&mut replica).is_some() != has_export {
+            return Err(RestoreError("only one of the programs has a database".to_owned()).into());
+        }
+        if let Some(conflict) = replica.type_conflict() {
+            return Err(RestoreError(conflict).into());
+        }
+        let mut genesis = cluster.genesis.with_service(S::NAME, version);
+        let old_lease = replica.lease().length.unwrap_or(replica.configurations().newest().1.lease);
+        if old_lease.is_zero() && !cluster.overrides_lease {
+            genesis.lease = Duration::ZERO;
+        }
+        let first_number = first_number(cluster.clock.date(), replica.next())?;
+        replica.begin_cluster(Configurations::genesis(genesis.clone()), first_number);
+        replica.verify_encoding()?;
+        let next = replica.next();
+        let state = replica.into_snapshot();
+        Replica::<S>::restore_verified(&state)?;
+        Ok(FirstState { genesis, next, state })
     }
-    let supports = newest_version::<S>();
-    if version > supports {
-        return Err(InitError::OldProgram { version, supports });
-    }
-    let mut replica = Replica::<S>::restore_verified(state)?;
-    if Database::of(&mut replica).is_some() != export.is_some() {
-        return Err(RestoreError("only one of the programs has a database".to_owned()).into());
-    }
-    if let Some(conflict) = replica.type_conflict() {
-        return Err(RestoreError(conflict).into());
-    }
-    let mut plan = plan(options, extended, S::NAME, version)?;
-    let old_lease = replica.lease().length.unwrap_or(replica.configurations().newest().1.lease);
-    if old_lease.is_zero() && !extended.overrides_lease {
-        plan.genesis.lease = Duration::ZERO;
-    }
-    let genesis = Configurations::genesis(plan.genesis.clone());
-    replica.begin_cluster(genesis, first_number(Clock::Machine.date(), replica.next())?);
-    replica.verify_encoding()?;
-    let next = replica.next();
-    let state = replica.into_snapshot();
-    Replica::<S>::restore_verified(&state)?;
-    create(options, plan, |identity, data| {
+
+    /// Fills a data directory that has just been formatted.
+    pub(crate) fn write(
+        &self,
+        identity: &DataIdentity,
+        data: &Path,
+        export: &mut Option<ExportSource<'_>>,
+    ) -> Result<(), InitError> {
         let disk = Box::new(Directory::new(data.join(SNAPSHOTS)));
         let mut snapshots = Snapshots::open(disk, identity.cluster, 1)?;
-        match &mut export {
-            Some(export) => Snapshots::save_export(&snapshots.into(), next, &state, export)?,
-            None => snapshots.save(next, &state)?,
+        match export {
+            Some(export) => {
+                Snapshots::save_export(&snapshots.into(), self.next, &self.state, export)?
+            }
+            None => snapshots.save(self.next, &self.state)?,
         }
         // A node that loses the snapshot must not consider the first slots of the cluster empty.
         let log = Box::new(Directory::new(data));
         let options = LogOptions::default();
         let (mut log, ..) = Log::open(log, identity.cluster, identity.node, options)?;
-        log.append(&[Record::Trimmed(next)])?;
+        log.append(&[Record::Trimmed(self.next)])?;
         log.idle()?;
         Ok(())
-    })
+    }
 }
 
 /// The first slot, session and token of a restored cluster: the time in microseconds. No cluster

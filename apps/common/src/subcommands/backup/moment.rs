@@ -12,7 +12,7 @@ use serde::{Serialize, Serializer};
 
 /// The value of `--from` or `--until`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum LogMoment {
+pub(crate) enum LogMoment {
     Slot(u64),
     Date(Timestamp),
 }

@@ -3,6 +3,7 @@
 mod elections;
 mod files;
 mod findings;
+mod formation;
 mod links;
 mod network;
 mod remedies;
@@ -67,7 +68,7 @@ impl DoctorCommand {
     /// # Errors
     /// If the cluster file is missing or invalid.
     pub fn run<S: StateMachine>(&self, output: &Output) -> anyhow::Result<Exit> {
-        let cluster = ClusterFile::load(&self.common.cluster_path())?.with_default_service(S::NAME);
+        let cluster = self.common.cluster_file()?.with_default_service(S::NAME);
         let problems = if cluster.service == S::NAME {
             self.problems(&cluster, output)
         } else {
@@ -111,7 +112,18 @@ impl DoctorCommand {
         problems.extend(findings.map(Problem::from));
         problems.extend(problems_of_cluster(by_node, membership.as_ref()));
         problems.extend(answers.survey(cluster).iter().flat_map(problems_of_survey));
-        let of_files = self.problems_of_files(cluster, &answers, output);
+        if let Some(membership) = membership {
+            problems.extend(formation::short_lists(membership, &versions.0));
+            for line in formation::advice(cluster.cluster, membership, &versions.0) {
+                output.message(format_args!("advice: {line}"));
+            }
+        }
+        // A node with a list of peers checks its own files, and replaces damaged ones.
+        let of_files = if self.common.uses_peers() {
+            Vec::new()
+        } else {
+            self.problems_of_files(cluster, &answers, output)
+        };
         for (node, answer) in by_node {
             if let Err(error) = &answer.report
                 && health.refusals(*node).is_empty()

@@ -259,7 +259,8 @@ impl ChangeOptions {
         let ChangeOptions { force, common } = self;
         let config = common.client_config()?;
         common.with_client(async |client| {
-            let admin = admin_of_client(client.clone(), config, common.cluster_path());
+            let file = (!common.uses_peers()).then(|| common.cluster_path());
+            let admin = admin_of_client(client.clone(), config, file);
             let changed = change(&if *force { admin.forced() } else { admin }).await?;
             if let Some(error) = &changed.stale_file {
                 output.message(format_args!(
@@ -267,12 +268,11 @@ impl ChangeOptions {
                 ));
             }
             let warning = if *force { shortfall(client, &changed.membership).await } else { None };
-            let (node, folder) = changed.added.unzip();
             Ok(Changed {
                 from: changed.from.0,
                 settled: changed.is_settled,
-                node: node.map(|node| node.0),
-                folder,
+                node: changed.added.map(|node| node.0),
+                folder: changed.folder,
                 quorums: changed.membership.quorums,
                 warning,
             })
@@ -309,8 +309,9 @@ fn show_removal(output: &Output, changed: &Changed, node: u64, next: &str) -> an
 }
 
 fn next_steps(common: &Common, changed: &Changed) -> String {
-    let (Some(node), Some(folder)) = (changed.node, &changed.folder) else {
-        return String::new();
+    let Some(node) = changed.node else { return String::new() };
+    let Some(folder) = &changed.folder else {
+        return "\nrun `serve` on its host, with an empty folder and its PAXOS_ADDRESS".to_owned();
     };
     let file = common.cluster_path();
     format!(

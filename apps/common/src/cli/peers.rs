@@ -1,0 +1,67 @@
+//! Finds a cluster by the variables `PAXOS_PEERS` and `PAXOS_SECRET`, instead of a cluster file.
+//!
+//! They have no options, because a new option of [`Common`](super::options::Common) could collide
+//! with one of a user's program.
+
+use std::path::{Path, PathBuf};
+use std::sync::{LazyLock, OnceLock};
+use std::thread;
+use std::time::Duration;
+
+use paxos_net::client::{ClientConfig, ClientError, PeerAccess};
+use paxos_net::pki::Variables;
+use paxos_net::{Credentials, IdentityRole, Network};
+
+use crate::cli::app::block_on;
+
+pub(crate) const PEERS_VARIABLE: &str = "PAXOS_PEERS";
+
+/// A process keeps the first cluster that it has found.
+static DISCOVERED: OnceLock<ClientConfig> = OnceLock::new();
+
+/// Whether the environment has a list of peers.
+pub(crate) fn has_peers() -> bool {
+    Variables::ENVIRONMENT.text(PEERS_VARIABLE).is_some()
+}
+
+/// The folder of the node of this host, if that has a list of peers.
+pub(crate) fn own_folder() -> Option<PathBuf> {
+    Variables::ENVIRONMENT.text("PAXOS_DIR").filter(|_| has_peers()).map(PathBuf::from)
+}
+
+/// The number of that node, once it has a cluster.
+pub(crate) fn own_node() -> Option<&'static str> {
+    static NUMBER: LazyLock<Option<String>> =
+        LazyLock::new(|| match Credentials::load(&own_folder()?).ok()?.identity().role {
+            IdentityRole::Peer(node) if node.0 > 0 => Some(node.0.to_string()),
+            _ => None,
+        });
+    NUMBER.as_deref()
+}
+
+/// The configuration of a client of the peers. The certificate in the folder `identity` takes
+/// precedence over the variables.
+pub(crate) fn client_config(
+    identity: Option<&Path>,
+    timeout: Duration,
+) -> anyhow::Result<ClientConfig> {
+    let access = match identity {
+        Some(folder) => {
+            PeerAccess::with_credentials(Variables::ENVIRONMENT, Credentials::load(folder)?)
+        }
+        None => PeerAccess::from_variables(Variables::ENVIRONMENT),
+    };
+    let access = access.map_err(ClientError::from)?;
+    if let Some(found) = DISCOVERED.get() {
+        return Ok(ClientConfig { credentials: access.credentials, ..found.clone() });
+    }
+    // The caller may be within a runtime, which cannot run a second one.
+    let found = thread::scope(|scope| {
+        let discover =
+            || block_on(async { Ok(access.discover(timeout, &Network::default()).await?) });
+        let thread =
+            thread::Builder::new().name("discovery".to_owned()).spawn_scoped(scope, discover)?;
+        thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+    })?;
+    Ok(DISCOVERED.get_or_init(|| found).clone())
+}

@@ -1,0 +1,92 @@
+//! What a host needs to take part in a cluster that forms itself.
+
+use std::path::PathBuf;
+
+use paxos_core::ClusterId;
+use paxos_net::HostName;
+use paxos_net::pki::{ClusterSecret, VariableError, Variables};
+use paxos_net::wire::PeerList;
+
+use crate::node::bootstrap::Preset;
+
+/// The configuration of a node that founds, joins or continues the cluster of its peers: see
+/// [`Node::from_peers`](crate::Node::from_peers). All hosts can have the same one.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct PeerConfig {
+    /// The addresses of the voters. Variable: `PAXOS_PEERS`.
+    pub peers: PeerList,
+    /// Variable: `PAXOS_SECRET`, or `PAXOS_SECRET_FILE`.
+    pub secret: ClusterSecret,
+    /// The folder for the data and the generated files of this node. It must exist, so that a
+    /// missing volume does not look like a lost disk. Variable: `PAXOS_DIR`.
+    pub folder: PathBuf,
+    /// The address of this node. Default: the one entry of the list that names this host. A node
+    /// with an address outside the list joins as a learner. Variable: `PAXOS_ADDRESS`.
+    pub address: Option<String>,
+    /// The node takes part only in this cluster, and in no founding. Set it once the cluster
+    /// exists. Variable: `PAXOS_CLUSTER_ID`.
+    pub cluster: Option<ClusterId>,
+    /// A new cluster begins with this backup. Only the first peer reads it, and only at a founding.
+    /// Variable: `PAXOS_RESTORE`.
+    pub restore: Option<PathBuf>,
+    /// Further names by which HTTPS clients call this node. Variable: `PAXOS_NAMES`.
+    pub names: Vec<HostName>,
+    /// Settings in TOML: the tables of a cluster file, the keys of
+    /// [`NodeSettings`](crate::NodeSettings), and for a founding `lease`, `phase1` and `phase2`.
+    /// Variable: `PAXOS_SETTINGS`.
+    pub settings: String,
+    /// The defaults of the service. `settings` take precedence.
+    pub preset: Preset,
+}
+
+impl PeerConfig {
+    /// A node with these peers, and defaults for everything else.
+    pub fn new(peers: PeerList, secret: ClusterSecret, folder: impl Into<PathBuf>) -> Self {
+        PeerConfig {
+            peers,
+            secret,
+            folder: folder.into(),
+            address: None,
+            cluster: None,
+            restore: None,
+            names: Vec::new(),
+            settings: String::new(),
+            preset: Preset::default(),
+        }
+    }
+
+    /// Reads the variables of this process.
+    ///
+    /// # Errors
+    /// If a variable is invalid, or if the peers, the secret or the folder are missing.
+    pub fn from_env() -> Result<Self, VariableError> {
+        Self::from_variables(Variables::ENVIRONMENT)
+    }
+
+    /// Like [`PeerConfig::from_env`], with another source of the variables.
+    ///
+    /// # Errors
+    /// See [`PeerConfig::from_env`].
+    pub fn from_variables(variables: Variables<'_>) -> Result<Self, VariableError> {
+        let missing = |name, advice| VariableError::new(name, format!("it is not set: {advice}"));
+        let peers = PeerList::from_variables(variables)?;
+        let secret = ClusterSecret::from_variables(variables)?.ok_or_else(|| {
+            missing(
+                "PAXOS_SECRET",
+                "create one with `openssl rand -hex 32`, and give it to every host",
+            )
+        })?;
+        let folder = variables.text("PAXOS_DIR");
+        let folder =
+            folder.ok_or_else(|| missing("PAXOS_DIR", "name a folder for this node's data"))?;
+        Ok(PeerConfig {
+            address: variables.text("PAXOS_ADDRESS"),
+            cluster: variables.parse("PAXOS_CLUSTER_ID")?,
+            restore: variables.text("PAXOS_RESTORE").map(PathBuf::from),
+            names: variables.list("PAXOS_NAMES")?,
+            settings: variables.text("PAXOS_SETTINGS").unwrap_or_default(),
+            ..Self::new(peers, secret, folder)
+        })
+    }
+}
