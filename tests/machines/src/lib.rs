@@ -45,7 +45,7 @@ pub use fault_plan::{FaultCounts, FaultPlan};
 pub use faults::FaultInjector;
 pub use link::{Bottleneck, LinkBytes, LinkProfile, Noise};
 pub use switch::{Conditions, Host, Switch, Traffic, address_of, address_of_client};
-pub use trace::{Printed, Trace};
+pub use trace::{Printed, Trace, describe as describe_step};
 
 /// Runs a future on this thread in virtual time: the clock advances only when no task can run.
 pub fn in_virtual_time<T>(future: impl Future<Output = T>) -> T {

@@ -5,7 +5,8 @@
 //! `tests/docs/model-check.md` describes what the search covers and omits. Reading order:
 //! [`configuration`], [`node`], [`system`], [`properties`], [`change`], [`verdict`], [`planted`].
 //! [`compaction`] adds snapshots, trims and removals. Leader leases have separate
-//! searches, [`leases`] and [`lease_lengths`], and so have [`rejoins`] and [`drops`].
+//! searches, [`leases`] and [`lease_lengths`], and so have [`rejoins`], [`drops`] and
+//! [`formation`].
 
 pub mod bug;
 pub mod change;
@@ -13,6 +14,7 @@ pub mod compaction;
 pub mod configuration;
 pub mod drops;
 mod eviction;
+pub mod formation;
 mod interner;
 pub mod lease_lengths;
 pub mod leases;
@@ -30,6 +32,7 @@ pub use change::Change;
 pub use compaction::Compaction;
 pub use configuration::{Configuration, Placement};
 pub use drops::{DropBug, DropSearch};
+pub use formation::{FormationBug, FormationRule, FormationSearch};
 pub use lease_lengths::{LeaseLengths, LengthBug};
 pub use leases::{LeaseBug, Leases};
 pub use node::{CommandState, Node};

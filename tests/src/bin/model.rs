@@ -10,8 +10,8 @@ use std::time::Instant;
 
 use paxos_core::RoleKind;
 use paxos_model::{
-    BugSearch, Configuration, DropBug, DropSearch, LeaseLengths, LengthBug, NoBug, RejoinBug,
-    RejoinSearch, Rule, Verdict, Violation, check,
+    BugSearch, Configuration, DropBug, DropSearch, FormationBug, FormationSearch, LeaseLengths,
+    LengthBug, NoBug, RejoinBug, RejoinSearch, Rule, Verdict, Violation, check,
 };
 // The allocator of the apps.
 use paxos_tests as _;
@@ -74,6 +74,7 @@ proposer, and crashes are those of all acceptors together.
 In rejoin*, an acceptor loses its disk.
 In drop-*, commands fail. There, rounds are the entries about drops, acceptors are the deciding
 replicas, and commands are those of each slot. Crashes include shutdowns and power losses.
+In form-*, hosts form a cluster from a list of peers. There, acceptors are all hosts.
 
 Messages can be lost, duplicated and reordered without limit, between nodes and inside a node.
 tests/docs/model-check.md describes what is checked and what is not.
@@ -94,6 +95,7 @@ enum Search {
     Leases(LeaseLengths),
     Rejoin(RejoinSearch),
     Drops(DropSearch),
+    Formation(FormationSearch),
 }
 
 impl Search {
@@ -102,7 +104,8 @@ impl Search {
         let leases = LeaseLengths::standard().into_iter().map(Search::Leases);
         let rejoins = RejoinSearch::standard().into_iter().map(Search::Rejoin);
         let drops = DropSearch::standard().into_iter().map(Search::Drops);
-        log.chain(leases).chain(rejoins).chain(drops).collect()
+        let formations = FormationSearch::standard().into_iter().map(Search::Formation);
+        log.chain(leases).chain(rejoins).chain(drops).chain(formations).collect()
     }
 
     fn small() -> Vec<Self> {
@@ -123,6 +126,7 @@ impl Search {
             Search::Leases(bounds) => bounds.name,
             Search::Rejoin(bounds) => bounds.name,
             Search::Drops(bounds) => bounds.name,
+            Search::Formation(bounds) => bounds.name,
         }
     }
 
@@ -134,6 +138,7 @@ impl Search {
             Search::Leases(bounds) => bounds.search(None),
             Search::Rejoin(bounds) => bounds.search(None),
             Search::Drops(bounds) => bounds.search(None),
+            Search::Formation(bounds) => bounds.search(None),
         }
     }
 }
@@ -198,6 +203,7 @@ fn cells(search: &Search, verdict: &Verdict) -> Vec<String> {
         Search::Leases(bounds) => lease_cells(bounds),
         Search::Rejoin(bounds) => rejoin_cells(bounds),
         Search::Drops(bounds) => drop_cells(bounds),
+        Search::Formation(bounds) => formation_cells(bounds),
     };
     let results = [
         verdict.states.to_string(),
@@ -252,6 +258,14 @@ fn drop_cells(bounds: &DropSearch) -> [String; 10] {
         "-".to_owned(),
         bounds.change.map_or("-".to_owned(), |change| format!("{change:?}").to_lowercase()),
     ]
+}
+
+fn formation_cells(bounds: &FormationSearch) -> [String; 10] {
+    let mut cells = std::array::from_fn(|_| "-".to_owned());
+    cells[0] = bounds.name.to_owned();
+    cells[3] = bounds.hosts.to_string();
+    cells[9] = format!("{} listed", bounds.listed);
+    cells
 }
 
 fn log_cells(configuration: &Configuration) -> [String; 10] {
@@ -312,9 +326,13 @@ fn planted() -> bool {
         RejoinBug::ALL.into_iter().map(|bug| (format!("{bug:?}"), bug.bounds().search(Some(bug))));
     let drops =
         DropBug::ALL.into_iter().map(|bug| (format!("{bug:?}"), bug.bounds().search(Some(bug))));
-    let count = bugs.len() + LengthBug::ALL.len() + RejoinBug::ALL.len() + DropBug::ALL.len();
+    let formations = FormationBug::ALL
+        .into_iter()
+        .map(|bug| (format!("{bug:?}"), bug.bounds().search(Some(bug))));
+    let mut count = 0;
     let mut failed = 0;
-    for (name, verdict) in log.chain(leases).chain(rejoins).chain(drops) {
+    for (name, verdict) in log.chain(leases).chain(rejoins).chain(drops).chain(formations) {
+        count += 1;
         let found = if verdict.violation.is_some() { "found" } else { "MISSED" };
         let took = verdict.took.as_secs_f64();
         print(format_args!("{name}: {found} after {} states in {took:.1} s", verdict.states));

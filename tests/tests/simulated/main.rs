@@ -11,6 +11,7 @@ mod drop_files;
 mod eviction;
 mod failing_commands;
 mod failing_services;
+mod formation;
 mod fuzz_corpus;
 mod idle;
 mod large_commands;

@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use paxos_model::leases::LeaseVerdict;
 use paxos_model::{
-    BugSearch, Compaction, Configuration, DropBug, DropSearch, Goal, LeaseBug, LeaseLengths,
-    Leases, LengthBug, NoBug, RejoinSearch, Rule, check,
+    BugSearch, Compaction, Configuration, DropBug, DropSearch, FormationSearch, Goal, LeaseBug,
+    LeaseLengths, Leases, LengthBug, NoBug, RejoinSearch, Rule, check,
 };
 
 const TINY: Configuration = Configuration::FLEXIBLE;
@@ -183,6 +183,7 @@ fn all_configurations_have_different_names() {
     names.extend(leases.map(|one| one.name));
     names.extend(RejoinSearch::standard().iter().chain(&RejoinSearch::large()).map(|one| one.name));
     names.extend(DropSearch::standard().iter().map(|one| one.name));
+    names.extend(FormationSearch::standard().iter().map(|one| one.name));
     names.sort_unstable();
     let count = names.len();
     names.dedup();

@@ -6,6 +6,7 @@ mod checkers;
 mod client;
 mod cluster;
 mod followers;
+mod formation;
 mod geography;
 mod plan;
 mod run;
@@ -16,6 +17,7 @@ pub use checkers::RunCheckers;
 pub use client::Clients;
 pub use cluster::Cluster;
 pub use followers::Followers;
+pub use formation::{FormationReport, run_formation};
 pub use geography::Geography;
 pub use paxos_machines::{
     Bottleneck, Conditions, FaultCounts, FaultInjector, Host, LinkBytes, LinkProfile, Listener,

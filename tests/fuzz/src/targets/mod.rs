@@ -39,6 +39,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 mod drop_files;
+mod formation;
 pub mod seeds;
 mod service_values;
 
@@ -53,7 +54,7 @@ const SNAPSHOT: &str = "snapshot-00000000000000000009.snap";
 pub type Target = fn(&[u8]) -> bool;
 
 /// All targets, by the names of their programs and of their folders in the corpus.
-pub const TARGETS: [(&str, Target); 18] = [
+pub const TARGETS: [(&str, Target); 19] = [
     ("backup_log", backup_log),
     ("client_frames", client_frames),
     ("cluster_file", cluster_file),
@@ -61,6 +62,7 @@ pub const TARGETS: [(&str, Target); 18] = [
     ("drop_files", drop_files::open),
     ("event_id", event_id),
     ("exports", exports),
+    ("formation", formation::parse),
     ("heartbeat_trace", heartbeat_trace),
     ("hellos", hellos),
     ("log", log),

@@ -78,6 +78,7 @@ pub fn of(target: &str) -> Vec<Vec<u8>> {
             let row = b"\x05\0\0\x11\x03\x02\0\0\0\0\0\0\xf8\x3f\x13\x04ab\x14\x02\xff\0\0";
             vec![b"\x01\0\0\0k\x02\0\0\0va".into(), row.into()]
         }
+        "formation" => super::formation::seeds(),
         "heartbeat_trace" => HEARTBEAT_TRACES.map(Vec::from).into(),
         "hellos" => hellos(),
         "log" => vec![log()],

@@ -1,0 +1,28 @@
+//! The formation of a cluster from a list of peers, in the model and in virtual time.
+
+use paxos_model::{FormationBug, FormationSearch};
+use paxos_virtual::{Printed, run_formation};
+
+#[test]
+fn three_hosts_keep_all_rules_in_every_history() {
+    let verdict = FormationSearch::THREE.search(None);
+    assert!(verdict.passed(), "{verdict:#?}");
+}
+
+#[test]
+fn the_model_finds_a_planted_violation_of_each_invariant() {
+    for bug in FormationBug::ALL {
+        let verdict = bug.bounds().search(Some(bug));
+        println!("{bug:?}: {} states", verdict.states);
+        let violation = verdict.violation;
+        assert_eq!(violation.map(|found| found.rule), Some(bug.violates().name()), "{bug:?}");
+    }
+}
+
+#[test]
+fn a_formation_under_faults_passes_and_repeats_exactly() {
+    let [first, second] = [(); 2].map(|()| run_formation(1, Printed::Nothing));
+    assert_eq!(first.violation, None);
+    assert!(first.acknowledged > 0);
+    assert_eq!(first.hash, second.hash);
+}
