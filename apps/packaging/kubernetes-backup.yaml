@@ -43,6 +43,9 @@ spec:
           # A folder of its own, because the volume can contain lost+found.
           args: [backup, --follow, /backup/F, --output, json]
           env:
+            - name: PAXOS_PEERS
+              value: counter-1.counter:7400,counter-2.counter:7400,counter-3.counter:7400
+            - {name: PAXOS_SECRET_FILE, value: /etc/paxos/secret}
             - {name: PAXOS_LOG_FORMAT, value: json}
           resources:
             requests: {cpu: 100m, memory: 128Mi}
@@ -52,18 +55,13 @@ spec:
             capabilities: {drop: [ALL]}
           volumeMounts:
             - {name: backup, mountPath: /backup}
-            - {name: files, mountPath: /etc/paxos, readOnly: true}
+            - {name: secret, mountPath: /etc/paxos, readOnly: true}
       volumes:
-        - name: files
+        - name: secret
           secret:
-            secretName: counter-admin
+            secretName: counter
             defaultMode: 288 # 0440
-            # Commands use client/ by default, so they need no --identity.
-            items:
-              - {key: cluster.toml, path: cluster.toml}
-              - {key: cert.pem, path: client/cert.pem}
-              - {key: key.pem, path: client/key.pem}
-              - {key: ca.pem, path: client/ca.pem}
+            items: [{key: secret, path: secret}]
   volumeClaimTemplates:
     - metadata:
         name: backup

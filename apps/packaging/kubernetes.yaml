@@ -1,5 +1,5 @@
 # Three nodes of the counter, for Kubernetes 1.31 or later.
-# docs/operate/kubernetes.md creates the secrets.
+# docs/operate/kubernetes.md creates the secret.
 apiVersion: v1
 kind: Service
 metadata:
@@ -66,43 +66,20 @@ spec:
           whenUnsatisfiable: DoNotSchedule
           labelSelector:
             matchLabels: {app: counter}
-      initContainers:
-        # Unpacks the empty data directory at the first start. Afterwards the operator deletes that
-        # secret, so a node that has lost its volume rejoins instead of voting as if it were new.
-        - name: first-data
-          image: paxos-counter
-          command:
-            - sh
-            - -ec
-            - |
-              cd /var/lib/paxos
-              if [ ! -e data ] && [ -e "/first-data/node-$PAXOS_NODE.tar.gz" ]; then
-                rm -rf new && mkdir new
-                tar -xzf "/first-data/node-$PAXOS_NODE.tar.gz" -C new
-                sync -f . && mv new/data data && rmdir new && sync -f .
-              fi
-              # fsGroup can let the group write the directory, which a node refuses.
-              [ ! -e data ] || chmod -R go-rwx data
-          env:
-            - name: PAXOS_NODE
-              valueFrom:
-                fieldRef: {fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']"}
-          securityContext:
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities: {drop: [ALL]}
-          volumeMounts:
-            - {name: data, mountPath: /var/lib/paxos}
-            - {name: first-data, mountPath: /first-data, readOnly: true}
       containers:
         - name: node
           image: paxos-counter
-          args: [serve, --rejoin, --output, json]
+          args: [serve, --output, json]
           env:
-            - name: PAXOS_NODE
+            # It has one entry for each of the replicas.
+            - name: PAXOS_PEERS
+              value: counter-1.counter:7400,counter-2.counter:7400,counter-3.counter:7400
+            - name: POD
               valueFrom:
-                fieldRef: {fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']"}
-            - {name: PAXOS_NODE_FOLDER, value: "/etc/paxos/node-$(PAXOS_NODE)"}
+                fieldRef: {fieldPath: metadata.name}
+            - {name: PAXOS_ADDRESS, value: "$(POD).counter:7400"}
+            - {name: PAXOS_SECRET_FILE, value: /etc/paxos/secret}
+            - {name: PAXOS_NAMES, value: counter-https}
             # [::] includes IPv4.
             - {name: PAXOS_BIND, value: "[::]:7400"}
             - {name: PAXOS_HTTP, value: "[::]:8400"}
@@ -138,35 +115,17 @@ spec:
             capabilities: {drop: [ALL]}
           volumeMounts:
             - {name: data, mountPath: /var/lib/paxos}
-            - {name: files, mountPath: /etc/paxos, readOnly: true}
+            - {name: secret, mountPath: /etc/paxos, readOnly: true}
+            - {name: tmp, mountPath: /tmp}
       volumes:
-        - name: files
-          projected:
+        - name: secret
+          secret:
+            secretName: counter
             defaultMode: 288 # 0440
-            sources:
-              - secret:
-                  name: counter
-                  items:
-                    - {key: cluster.toml, path: cluster.toml}
-                    - {key: node-1-cert.pem, path: node-1/cert.pem}
-                    - {key: node-1-key.pem, path: node-1/key.pem}
-                    - {key: node-1-ca.pem, path: node-1/ca.pem}
-                    - {key: node-2-cert.pem, path: node-2/cert.pem}
-                    - {key: node-2-key.pem, path: node-2/key.pem}
-                    - {key: node-2-ca.pem, path: node-2/ca.pem}
-                    - {key: node-3-cert.pem, path: node-3/cert.pem}
-                    - {key: node-3-key.pem, path: node-3/key.pem}
-                    - {key: node-3-ca.pem, path: node-3/ca.pem}
-              # The map and each of its keys may be missing.
-              - configMap:
-                  name: counter-settings
-                  optional: true
-                  items:
-                    - {key: node-1.toml, path: node-1/settings.toml}
-                    - {key: node-2.toml, path: node-2/settings.toml}
-                    - {key: node-3.toml, path: node-3/settings.toml}
-        - name: first-data
-          secret: {secretName: counter-first-data, optional: true, defaultMode: 288}
+            items: [{key: secret, path: secret}]
+        # `backup -` keeps a large state here until it is checked.
+        - name: tmp
+          emptyDir: {}
   volumeClaimTemplates:
     - metadata:
         name: data

@@ -23,6 +23,12 @@ def run(*line):
     subprocess.run(line, check=True)
 
 
+def released(path):
+    """The text of a file in release 0.4.0."""
+    line = ["git", "-C", Path(__file__).parent, "show", f"0b0c33af:{path}"]
+    return subprocess.run(line, capture_output=True, text=True, check=True).stdout
+
+
 class Hosts(ExitStack):
     """Hosts with the addresses 10.0.0.1, 10.0.0.2, ... on one bridge, without a route elsewhere."""
 

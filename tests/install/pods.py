@@ -1,4 +1,5 @@
-"""Runs what the Kubernetes manifest and the Containerfile describe, without either system."""
+"""Validates the Kubernetes manifests. Runs the released one with today's Containerfile and
+program, without either system. tests/kubernetes runs today's manifests."""
 
 import re
 import shlex
@@ -7,7 +8,7 @@ from pathlib import Path
 
 import kubernetes_validate
 import yaml
-from hosts import USER
+from hosts import USER, released
 from nodes import require, until
 
 REPOSITORY = Path(__file__).resolve().parents[2]
@@ -24,7 +25,7 @@ def pod_template():
             kubernetes_validate.validate(document, "1.31", strict=True)
             if document["kind"] == "StatefulSet":
                 require(document["spec"]["serviceName"] in services, f"{manifest} lacks a Service")
-    documents = yaml.safe_load_all((PACKAGING / "kubernetes.yaml").read_text())
+    documents = yaml.safe_load_all(released("apps/packaging/kubernetes.yaml"))
     return next(it for it in documents if it["kind"] == "StatefulSet")["spec"]["template"]["spec"]
 
 
@@ -62,7 +63,7 @@ def check_pods(hosts):
     pod = pod_template()
     [init], [node] = pod["initContainers"], pod["containers"]
     user = str(pod["securityContext"]["runAsUser"])
-    page = (REPOSITORY / "docs/operate/kubernetes.md").read_text()
+    page = released("docs/operate/kubernetes.md")
     create, store, *_ = re.findall(r"^```sh\n(.*?)^```", page, re.M | re.S)
     hosts[0].run(KUBECTL + create + store)
     hosts[0].run("mkdir secrets/counter-settings\n"

@@ -8,10 +8,11 @@ from sandbox import shell
 
 PAUSE = "localhost/pause:1"
 FIRST, SECOND = "localhost/paxos-counter:1", "localhost/paxos-counter:2"
-# Its nodes panic when they increment the counter `panic`.
+# Its nodes have a database, and panic when they increment the counter `panic`. Their program
+# lacks `incr` and `get`, so the image has the usual one as `client`.
 FAILING = "localhost/paxos-counter:failing"
 # What the manifests and the manual use of Debian's image.
-BASE_PROGRAMS = ["sh", "tar", "gzip", "rm", "mkdir", "sync", "mv", "rmdir", "chmod", "sleep"]
+BASE_PROGRAMS = ["sh", "tar", "cat", "rm", "sleep"]
 BUILDAH = "buildah --storage-driver vfs"
 
 
@@ -23,7 +24,7 @@ def build_images(program, failing_program):
     tools = [shutil.which(name) for name in BASE_PROGRAMS]
     linked = shell(f"ldd {' '.join(tools)} '{program}' '{failing_program}'")
     libraries = set(re.findall(r"(/\S+) \(0x", linked))
-    shell(f"""mkdir -p images/base images/build/out
+    shell(f"""mkdir -p images/base images/build/out images/build/state
               cp --parents --dereference {' '.join([*tools, *libraries])} images/base
               cp '{program}' images/build/out/counter
               cp '{failing_program}' images/failing
@@ -32,7 +33,8 @@ def build_images(program, failing_program):
     recipes = {PAUSE: f'FROM {base}\nUSER 65535\nENTRYPOINT ["sleep", "infinity"]'}
     for name in (FIRST, SECOND):
         recipes[name] = f"FROM scratch AS build\nCOPY build /\n{last_stage}LABEL name={name}"
-    recipes[FAILING] = f"FROM {FIRST}\nCOPY failing /usr/bin/counter\nENV STORE=memory FAILS=panic"
+    recipes[FAILING] = (f"FROM {FIRST}\nCOPY failing /usr/bin/counter\n"
+                        "COPY build/out/counter /usr/bin/client\nENV STORE=keys FAILS=panic")
     archives = []
     for name, text in recipes.items():
         build(name, text)

@@ -15,8 +15,8 @@ KEEPS_CONNECTION = [False, False, True, True, True, True]
 
 
 def connect():
-    tls = ssl.create_default_context(cafile="my-cluster/client/ca.pem")
-    tls.load_cert_chain("my-cluster/client/cert.pem", "my-cluster/client/key.pem")
+    tls = ssl.create_default_context(cafile="shop/ca.pem")
+    tls.load_cert_chain("shop/cert.pem", "shop/key.pem")
     return http.client.HTTPSConnection("counter-https", 8400, context=tls, timeout=30)
 
 

@@ -12,7 +12,7 @@ from sandbox import isolated, shell
 
 CONTROL, PODS, SERVICES = "fd00:1::100", "fd00:2::/32", "fd00:3::/112"
 MACHINES = (1, 2, 3)
-VOLUMES_PER_MACHINE = 5
+VOLUMES_PER_MACHINE = 10
 # Seconds that any wait may take.
 TIMEOUT = 300
 

@@ -16,9 +16,11 @@ from sandbox import shell
 
 PAGE = Path(__file__).resolve().parents[2] / "docs/operate/kubernetes.md"
 BLOCKS = re.findall(r"^```sh\n(.*?)^```", PAGE.read_text(), re.M | re.S)
-(INIT, STORE_SECRETS, START, START_ADMIN, ADMINISTER, SET_PRIORITY, ROLL_OUT, DRAIN, UNCORDON,
- REPLACE_VOLUME, START_BACKUP, COPY_BACKUP, RESTORE, DELETE) = BLOCKS
-COUNTER = "kubectl exec deployment/counter-admin -- counter"
+(START, PIN, NEW_CLIENT, ADMINISTER, SET_PRIORITY, ROLL_OUT, DRAIN, UNCORDON, REPLACE_VOLUME, GROW,
+ START_BACKUP, COPY_BACKUP, STOP, COPY_TO_FIRST, RESTORE) = BLOCKS
+COUNTER = "kubectl exec statefulset/counter -- counter"
+CLIENT = "kubectl exec statefulset/counter -- client"
+LARGE_BYTES = 100_000_000
 
 
 def pods():
@@ -30,12 +32,18 @@ def ready_pods():
             and any(it["ready"] for it in pod["status"].get("containerStatuses", []))]
 
 
+def waiting_pods():
+    return [pod for pod in pods()
+            if succeeds(f"kubectl logs {pod['metadata']['name']} | grep 'waiting: '")]
+
+
 def leader():
     return json.loads(shell(f"{COUNTER} status -o json"))["leader"]
 
 
-def wait_for_health():
-    wait("three pods are ready", lambda: len(ready_pods()) == 3)
+def wait_for_health(count=3):
+    wait(f"{count} pods are ready", lambda: len(ready_pods()) == count)
+    wait(f"{count} nodes vote", lambda: shell(f"{COUNTER} members list").count(" voter ") == count)
     wait("status --check passes", lambda: succeeds(f"{COUNTER} status --check"))
     for pod in resource("pods")["items"]:
         for container in pod["status"].get("containerStatuses", []):
@@ -53,15 +61,23 @@ def start_cluster():
     start_control_plane()
     for number in (1, 2):
         start_machine(number, archives)
-    started = ThreadPoolExecutor().submit(shell, INIT + STORE_SECRETS + START, IMAGE=FIRST)
-    wait("two pods are ready", lambda: started.done() and started.result() or ready_pods()[1:])
+    started = ThreadPoolExecutor().submit(shell, START, IMAGE=FIRST)
+    wait("two pods wait", lambda: started.done() and started.result() or waiting_pods()[1:])
+    require(not ready_pods(), "a cluster has formed without the third pod")
     require(sum("nodeName" in pod["spec"] for pod in pods()) == 2, "two pods share a machine")
     start_machine(3, archives)
     started.result()
     require(all(":" in pod["status"]["podIP"] for pod in pods()), "a pod has no IPv6 address")
-    shell(START_ADMIN, IMAGE=FIRST)
     wait_for_health()
     shell(f"{COUNTER} incr load")
+    shell(NEW_CLIENT)
+
+
+def pin():
+    require("PAXOS_CLUSTER_ID" in shell(f"{COUNTER} doctor 2>&1 || true"), "doctor advises no id")
+    shell(PIN)
+    wait_for_health()
+    require("PAXOS_CLUSTER_ID" not in shell(f"{COUNTER} doctor 2>&1 || true"), "a pod has no id")
 
 
 def administer():
@@ -105,6 +121,11 @@ def evict_the_leader():
     wait_for_health()
 
 
+def grow_to_five():
+    shell(GROW)
+    wait_for_health(5)
+
+
 def set_a_priority():
     shell(SET_PRIORITY)
     wait_for_health()
@@ -113,28 +134,45 @@ def set_a_priority():
 
 def restore():
     value = read_counter()
-    shell(RESTORE + DELETE + STORE_SECRETS + START + START_ADMIN, IMAGE=SECOND)
-    wait_for_health()
+    wait_for_backup("last-copy")
+    shell(STOP + COPY_TO_FIRST + RESTORE, REPLICAS="5")
+    wait_for_health(5)
     restored = read_counter()
     require(restored == value, f"the restored counter is {restored} instead of {value}")
     return f"a new cluster has all {value} increments"
 
 
-def drop_a_command():
-    shell("""kubectl delete statefulset/counter deployment/counter-admin --cascade=foreground
-             kubectl delete persistentvolumeclaim -l app=counter
-             kubectl delete secret counter counter-admin
-             rm -r my-cluster""")
-    shell(INIT.replace("counter init", "disk-counter init") + STORE_SECRETS + START, IMAGE=FAILING)
-    shell(START_ADMIN, IMAGE=FIRST)
+def restore_a_large_state():
+    """The new cluster runs the program that can fill its state, and that fails at a command."""
+    shell(f"""kubectl delete statefulset/counter --cascade=foreground
+              kubectl delete persistentvolumeclaim -l app=counter
+              kubectl delete secret counter
+              {START}""", IMAGE=FAILING)
     wait_for_health()
+    shell(f"""for _ in {{1..10}}; do {CLIENT} incr ballast --by 10000 --timeout 5m; done
+              {COUNTER} backup - --timeout 5m > last.tar
+              {START_BACKUP}""", IMAGE=FAILING)
+    size = Path("last.tar").stat().st_size
+    require(size >= LARGE_BYTES, f"the backup has only {size} bytes")
+    last = shell(f"{CLIENT} get ballast")
+    stop = STOP[:STOP.index("kubectl exec")]
+    shell(stop + COPY_TO_FIRST + RESTORE, REPLICAS="3")
+    wait_for_health()
+    for node in (1, 2, 3):
+        found = shell(f"{CLIENT} get ballast --via {node} --read stale")
+        require(found == last, f"node {node} has {found} instead of {last}")
+    return f"three nodes have the state of a backup of {size // 1_000_000} MB"
+
+
+def drop_a_command():
     began = time.monotonic()
-    answer = shell(f"{COUNTER} incr panic --timeout 5m 2>&1 || true")
+    answer = shell(f"{CLIENT} incr panic --timeout 5m 2>&1 || true")
     answered = time.monotonic() - began
     require("dropped" in answer, f"the command was not dropped: {answer}")
     wait("three pods are ready", lambda: len(ready_pods()) == 3)
     ready = time.monotonic() - began
-    require(shell(f"{COUNTER} get panic") == "0", "the dropped command has had an effect")
+    require(shell(f"{CLIENT} get panic") == "0", "the dropped command has had an effect")
+    wait_for_health()
     return f"its caller waited {answered:.0f} s, and all pods were ready after {ready:.0f} s"
 
 
@@ -148,11 +186,11 @@ def main():
     try:
         start_cluster()
         report("three pods run; the third has waited for a machine of its own")
-        for step in (administer, delete_the_volume_of_the_leader, roll_out_an_image,
-                     evict_the_leader):
+        for step in (pin, administer, delete_the_volume_of_the_leader, roll_out_an_image,
+                     evict_the_leader, set_a_priority, grow_to_five):
             report(f"{step.__name__.replace('_', ' ')}: {under_load(step)}")
-        set_a_priority()
         report(f"restore: {restore()}")
+        report(f"restore a large state: {restore_a_large_state()}")
         report(f"drop a command: {drop_a_command()}")
     except Failed as failed:
         report(failed)

@@ -30,10 +30,15 @@ fn the_exit_codes_are_those_of_the_help() {
 }
 
 #[test]
-fn the_variables_are_those_of_the_apps() {
+fn the_variables_are_those_of_the_code() {
     let mut documented = documented("docs/reference/configuration.md", "variable");
     documented.retain(|name| name.starts_with("PAXOS_"));
-    assert_eq!(documented, literals("apps", "PAXOS_"));
+    let folders = ["apps", "paxos-actors/src", "paxos-net/src"];
+    let mut read: BTreeSet<_> =
+        folders.into_iter().flat_map(|folder| literals(folder, "PAXOS_")).collect();
+    // The code derives this name from that of the variable with the value.
+    read.insert("PAXOS_CREDENTIAL_FILE".to_owned());
+    assert_eq!(documented, read);
 }
 
 #[test]
