@@ -68,9 +68,9 @@ fn form(launch: Launch) -> BoxFuture<'static, Result<Launch, StartError>> {
 }
 
 async fn find_cluster(mut launch: Launch, plan: FormationPlan) -> Result<Launch, StartError> {
-    launch.load_settings()?;
     let data = launch.data_directory();
     let mut formation = Formation::open(plan.clone(), launch.config.folder.clone(), data)?;
+    launch.load_settings()?;
     formation.opener = launch.opener.clone();
     let address = own_address(&launch, &plan).await?;
     (launch.config.cluster, launch.config.node) = plan.provisional_file(Some(&address));

@@ -52,7 +52,8 @@ pub enum Failure {
     /// The node was removed from the cluster.
     #[error(
         "node {} was removed from the cluster by the membership that applies from slot {from}; \
-         its id is never reused, and its folder can be deleted", node.0
+         its id is never reused, and its folder can be deleted once nothing starts it again",
+        node.0
     )]
     Removed {
         /// This node.

@@ -1,5 +1,6 @@
 //! Embedded nodes form a cluster from a list of peers.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -186,4 +187,29 @@ async fn a_cluster_of_init_stays_open_without_snapshot_replicas() {
     admin.reconfigure(known.from, changed).await.unwrap();
     assert_eq!(cluster.propose::<Sum>(1, 1).await, 1);
     cluster.stop_all().await;
+}
+
+#[tokio::test]
+async fn an_embedded_founder_restores_a_whole_single_backup_and_refuses_all_else() {
+    let hosts = Hosts::new(1);
+    let backup = hosts.home.path().join("backup");
+    let node = hosts.spawn(0, 1).await;
+    node.client().execute(&7).await.unwrap();
+    node.backup(&backup).await.unwrap();
+    node.stop().await;
+    std::fs::remove_dir_all(hosts.config(0, 1).folder).unwrap();
+    let restore = async |path: &Path, until: Option<&str>| {
+        let mut config = hosts.config(0, 1);
+        config.restore = Some(path.to_owned());
+        config.restore_until = until.map(str::to_owned);
+        Node::<Sum>::from_peers(config).spawn_typed().await
+    };
+    assert_says(
+        restore(&backup, Some("5")).await.unwrap_err(),
+        &["PAXOS_RESTORE_UNTIL", "`serve`"],
+    );
+    assert_says(restore(hosts.home.path(), None).await.unwrap_err(), &["`serve`"]);
+    let node = restore(&backup, None).await.unwrap().with_timeout(PATIENCE);
+    assert_eq!(node.client().query(&()).await, Ok(7));
+    node.stop().await;
 }

@@ -115,7 +115,9 @@ impl fmt::Debug for ClusterSecret {
 fn bytes_of(digits: &str) -> Result<SecretBytes, String> {
     let digits: Option<Vec<_>> = digits.chars().map(|digit| digit.to_digit(16)).collect();
     let Some(digits) = digits.filter(|digits| digits.len() == 2 * size_of::<SecretBytes>()) else {
-        return Err(format!("a secret has 64 hexadecimal digits: {HOW_TO_CREATE}"));
+        return Err(format!(
+            "a secret has 64 hexadecimal digits, without quotes. For a new cluster, {HOW_TO_CREATE}"
+        ));
     };
     let bytes: SecretBytes =
         std::array::from_fn(|at| (digits[2 * at] << 4 | digits[2 * at + 1]) as u8);

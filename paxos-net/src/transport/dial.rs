@@ -18,6 +18,7 @@ use crate::transport::network::Sockets;
 use crate::transport::packets::DialConfig;
 use crate::transport::path_probe::required_mtu;
 use crate::wire::close;
+use crate::wire::discovery::WAITS_FOR_CLUSTER;
 use crate::wire::frame::Ended;
 use crate::wire::protocol::PeerRefusal;
 
@@ -105,6 +106,9 @@ impl DialError {
     pub(crate) fn from_connection(error: &ConnectionError, address: &str) -> Self {
         match error {
             ConnectionError::TimedOut => DialError::Silent { address: address.to_owned() },
+            ConnectionError::TransportError(error) if error.reason.contains(WAITS_FOR_CLUSTER) => {
+                DialError::Failed(WAITS_FOR_CLUSTER.to_owned())
+            }
             _ if close::is_certificate(error) => DialError::Certificate(close::describe(error)),
             _ => DialError::Failed(close::describe(error)),
         }

@@ -94,6 +94,14 @@ fn after_the_loss_of_all_disks_an_id_forbids_a_founding_and_a_backup_restores() 
         (1..=2).for_each(|host| hosts.lose_disk(host));
     };
 
+    hosts.lose_disk(2);
+    hosts.start(2);
+    hosts.await_log(2, "it needs a quorum of the members");
+    until("status names the empty host", || {
+        let status = hosts.run(&["status"]);
+        (status.stdout + &status.stderr).contains("it has no data, and waits").then_some(())
+    });
+
     // One host with the id, or with damaged data, suffices.
     lose_all(&mut hosts);
     hosts.set("PAXOS_RESTORE", hosts.path("backup").to_str().unwrap());
@@ -130,6 +138,11 @@ fn after_the_loss_of_all_disks_an_id_forbids_a_founding_and_a_backup_restores() 
     hosts.start(2);
     run_command(hosts.serve_command(1)).assert_error(74, &["PAXOS_RESTORE"]);
     hosts.set("PAXOS_RESTORE", "");
+    let mut limited = hosts.serve_command(2);
+    limited.env("PAXOS_RESTORE_UNTIL", "5");
+    hosts.start_as(2, limited);
+    hosts.start(1);
+    hosts.await_log(1, "without PAXOS_RESTORE");
     hosts.start_all(1..=2);
     assert!(token(&hosts, "saved") > restored_token);
 }
@@ -251,6 +264,7 @@ fn a_wrong_variable_or_folder_is_named_and_founds_nothing() {
         ("PAXOS_DIR", "missing", "there is no folder"),
         ("PAXOS_DIR", "of-init", "no node has generated"),
         ("PAXOS_DIR", "of-init/node-1/data", "is a data directory"),
+        ("PAXOS_DATA_DIR", "unmounted/data", "there is no folder"),
         ("PAXOS_CLUSTER_ID", "7", "32 hexadecimal digits"),
         ("PAXOS_SETTINGS", "priorty = 3", "priorty"),
     ] {

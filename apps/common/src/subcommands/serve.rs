@@ -158,6 +158,10 @@ impl ServeCommand {
         }
         let mut config = PeerConfig::from_env().map_err(StartError::from)?;
         config.preset = preset;
+        if self.restore_until.is_some() {
+            // It may come from the option. The reader below applies it.
+            config.restore_until.get_or_insert_default();
+        }
         let node =
             with_backup_reader(Node::from_peers(config), backup_reader::<S>(self.restore_until));
         let node = self.bind.into_iter().fold(node, NodeBuilder::bind);

@@ -30,6 +30,9 @@ pub struct PeerConfig {
     /// A new cluster begins with this backup. Only the first peer reads it, and only at a founding.
     /// Variable: `PAXOS_RESTORE`.
     pub restore: Option<PathBuf>,
+    /// The last slot or the date of that backup. Only `serve` of a program can apply it, so an
+    /// embedded founder refuses it. Variable: `PAXOS_RESTORE_UNTIL`.
+    pub restore_until: Option<String>,
     /// Further names by which HTTPS clients call this node. Variable: `PAXOS_NAMES`.
     pub names: Vec<HostName>,
     /// Settings in TOML: the tables of a cluster file, the keys of
@@ -50,6 +53,7 @@ impl PeerConfig {
             address: None,
             cluster: None,
             restore: None,
+            restore_until: None,
             names: Vec::new(),
             settings: String::new(),
             preset: Preset::default(),
@@ -84,6 +88,7 @@ impl PeerConfig {
             address: variables.text("PAXOS_ADDRESS"),
             cluster: variables.parse("PAXOS_CLUSTER_ID")?,
             restore: variables.text("PAXOS_RESTORE").map(PathBuf::from),
+            restore_until: variables.text("PAXOS_RESTORE_UNTIL"),
             names: variables.list("PAXOS_NAMES")?,
             settings: variables.text("PAXOS_SETTINGS").unwrap_or_default(),
             ..Self::new(peers, secret, folder)

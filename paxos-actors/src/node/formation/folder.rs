@@ -57,6 +57,13 @@ impl NodeFolder {
                 path.display()
             )));
         }
+        if let Some(parent) = data.parent().filter(|parent| !Path::new(".").join(parent).is_dir()) {
+            return Err(StartError::Peers(format!(
+                "PAXOS_DATA_DIR: there is no folder {}. Mount its volume, or create it for a new \
+                 node",
+                parent.display()
+            )));
+        }
         let folder = NodeFolder { path, data };
         let file = folder.path.join(CLUSTER_FILE);
         if fs::read(&file).is_ok_and(|text| !text.starts_with(GENERATED.as_bytes())) {

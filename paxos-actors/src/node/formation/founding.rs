@@ -87,12 +87,22 @@ pub(super) fn read_backup_folder(
     folder: &Path,
     _: &Path,
 ) -> Result<(SnapshotContent, Spool), String> {
+    if folder.exists() && !folder.join(MANIFEST).exists() {
+        return Err(needs_program(&format!("{}, which has no {MANIFEST}", folder.display())));
+    }
     let read = || {
         let manifest = File::open(folder.join(MANIFEST))?.take(1 << 20);
         let manifest: BackupManifest = serde_json::from_reader(manifest)?;
         read_snapshot(manifest.cluster, &folder.join(STATE))
     };
     read().map_err(|error| format!("{} is no intact folder of a backup: {error}", folder.display()))
+}
+
+pub(super) fn needs_program(what: &str) -> String {
+    format!(
+        "an embedded node restores only the whole folder of a single backup. For {what}, start \
+         this host with `serve` of a program of the service"
+    )
 }
 
 fn empty_state(

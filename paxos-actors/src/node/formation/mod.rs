@@ -87,6 +87,8 @@ impl Formation {
         };
         if let Some(mut node) = waiting {
             node.close_endpoint().await;
+        } else if self.plan.config.restore.is_some() {
+            tracing::warn!(target: LOG_TARGET, "PAXOS_RESTORE has no effect: this node has data");
         }
         self.continue_as(&identity, config)
     }

@@ -79,6 +79,10 @@ impl FormationPlan {
         let voters = voters.map_err(|error| invalid(error.to_string()))?;
         let authority =
             derive_authority(&config.secret, keys).map_err(StartError::lacks("authority"))?;
+        let read_backup: BackupReader = match config.restore_until {
+            Some(_) => Arc::new(|_, _| Err(founding::needs_program("PAXOS_RESTORE_UNTIL"))),
+            None => Arc::new(founding::read_backup_folder),
+        };
         Ok(FormationPlan {
             template: Arc::new(template.map_err(invalid)?),
             voters: Arc::new(voters.with_service(service.name, version)),
@@ -87,7 +91,7 @@ impl FormationPlan {
             authority: Arc::new(authority),
             service,
             found,
-            read_backup: Arc::new(founding::read_backup_folder),
+            read_backup,
         })
     }
 

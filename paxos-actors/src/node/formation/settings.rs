@@ -42,7 +42,12 @@ impl PeerSettings {
         } else {
             text.parse::<Table>()
         };
-        let mut table: Table = table.map_err(describe)?;
+        let mut table: Table = table.map_err(|error| {
+            format!(
+                "{}. Write TOML, such as {{ priority = 1, snapshots.keep = 3 }}",
+                describe(error)
+            )
+        })?;
         let lease = match table.remove("lease") {
             Some(Value::String(text)) if text == "none" => Some(Duration::ZERO),
             Some(Value::String(text)) => {
@@ -59,7 +64,15 @@ impl PeerSettings {
         let phase2 = votes("phase2")?;
         let (of_cluster_file, of_node): (Table, Table) =
             table.into_iter().partition(|(key, _)| OF_CLUSTER_FILE.contains(&key.as_str()));
-        of_node.clone().try_into::<NodeSettings>().map_err(describe)?;
+        for (key, value) in &of_node {
+            let alone = Table::from_iter([(key.clone(), value.clone())]);
+            alone.try_into::<NodeSettings>().map_err(|error| match describe(error) {
+                why if why.starts_with("unknown field") => {
+                    format!("{why}, or {}, lease, phase1, phase2", OF_CLUSTER_FILE.join(", "))
+                }
+                why => format!("{key}: {why}"),
+            })?;
+        }
         Ok(PeerSettings { of_cluster_file, of_node, lease, phase1, phase2 })
     }
 
@@ -137,6 +150,9 @@ mod tests {
             ("cluster = '00'", "cluster"),
             ("snapshots.kep = 1", "kep"),
             ("snapshots.keep = 0", "keep"),
+            ("snapshot.keep = 1", "snapshots"),
+            ("priority = 'high'", "priority"),
+            ("priority=1,rejoin=false", "such as"),
             ("lease = 5", "lease"),
             ("phase2 = -1", "phase2"),
         ] {

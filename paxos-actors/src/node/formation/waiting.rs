@@ -284,6 +284,9 @@ impl Stance {
                  remove that variable on all hosts to restore it or to start over"
             ));
         }
+        if self.plan.config.restore_until.is_some() && self.plan.config.restore.is_none() {
+            return Some("has PAXOS_RESTORE_UNTIL without PAXOS_RESTORE: set both or none".into());
+        }
         if !self.folder.is_empty() {
             let data = self.folder.data.display();
             return Some(format!(

@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use paxos_core::NodeId;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use rustls::crypto::{self, CryptoProvider, WebPkiSupportedAlgorithms};
@@ -18,7 +19,9 @@ use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 
 use crate::pki::chain::Certificate;
 use crate::pki::credentials::Credentials;
+use crate::pki::identity::{ANY_CLUSTER, Identity};
 use crate::pki::revocations::Revocations;
+use crate::wire::discovery::WAITS_FOR_CLUSTER;
 
 /// The verifier for both ends of a connection.
 #[derive(Debug)]
@@ -150,7 +153,13 @@ impl ServerCertVerifier for ChainVerifier {
             self.algorithms.all,
         )?;
         if self.checks_name {
-            verify_server_name(&parsed, name)?;
+            verify_server_name(&parsed, name).map_err(|error| {
+                let waiting = Identity::peer(ANY_CLUSTER, NodeId(0));
+                if Identity::of_certificate(certificate).is_ok_and(|identity| identity == waiting) {
+                    return Error::General(WAITS_FOR_CLUSTER.to_owned());
+                }
+                error
+            })?;
         }
         Ok(ServerCertVerified::assertion())
     }

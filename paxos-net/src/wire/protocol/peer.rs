@@ -137,8 +137,8 @@ pub enum PeerRefusal {
     },
     /// The node was removed from the cluster.
     #[error(
-        "node {} was removed from the cluster, and its id is never used again: delete its folder, \
-         or add a new node with `members add`", node.0
+        "node {} was removed from the cluster, and its id is never used again: stop starting it, \
+         and delete its folder, or add a new node with `members add`", node.0
     )]
     Removed {
         /// The node.

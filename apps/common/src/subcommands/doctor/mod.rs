@@ -79,6 +79,12 @@ impl DoctorCommand {
         for problem in &problems {
             output.result(problem, problem)?;
         }
+        if self.common.uses_peers() && !problems.is_empty() {
+            output.message(
+                "with PAXOS_PEERS, each node writes its cluster file from PAXOS_SETTINGS, and its \
+                 certificates from PAXOS_SECRET and PAXOS_REVOKED: change those, and restart it",
+            );
+        }
         if problems.is_empty() {
             output.message("no problem found");
             return Ok(Exit::Done);

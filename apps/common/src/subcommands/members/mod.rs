@@ -229,7 +229,10 @@ impl MembersCommand {
             Action::Remove(MemberOptions { node, options }) => {
                 let changed =
                     options.change(output, async |admin| admin.remove(NodeId(*node)).await)?;
-                show_removal(output, &changed, *node, "")
+                let warning = "\nfirst make sure that nothing starts it again: with an empty \
+                               folder, it would add itself as a new member";
+                let next = if options.common.uses_peers() { warning } else { "" };
+                show_removal(output, &changed, *node, next)
             }
             Action::Move(Move { member: MemberOptions { node, options }, address }) => {
                 let change =
