@@ -1,7 +1,9 @@
 //! Three nodes in this process drop one command after the other under load. One handle, client,
 //! watcher and leader task of each node must survive that, and the process must not grow.
 //!
-//! Run it with `FAILS=all`. It reads `/proc`, so it needs Linux.
+//! Run it with `FAILS=all MALLOC_ARENA_MAX=1 MALLOC_MMAP_THRESHOLD_=131072`. Without the last two,
+//! glibc keeps freed memory for each thread, which hides a leak. It reads `/proc`, so it needs
+//! Linux.
 
 use std::error::Error;
 use std::fs;
@@ -36,8 +38,8 @@ const INCREMENTS: u64 = 20;
 /// Allocators and caches fill during the first drops, so the comparison begins after these.
 const WARM_UP_DROPS: u64 = 20;
 
-/// glibc keeps some freed memory of each thread.
-const FRAGMENTED_KILOBYTES: u64 = 64 << 10;
+/// The log and the events of the load take some memory.
+const GROWTH_KILOBYTES: u64 = 16 << 10;
 
 /// This also limits the growth during the warm-up.
 const KILOBYTES_MAX: u64 = 256 << 10;
@@ -229,6 +231,6 @@ impl ProcessSize {
     fn has_grown_from(&self, early: &ProcessSize) -> bool {
         self.threads > early.threads + 6
             || self.descriptors > early.descriptors + 12
-            || self.kilobytes > (early.kilobytes + FRAGMENTED_KILOBYTES).min(KILOBYTES_MAX)
+            || self.kilobytes > (early.kilobytes + GROWTH_KILOBYTES).min(KILOBYTES_MAX)
     }
 }
