@@ -65,7 +65,11 @@ enum Command {
 }
 
 fn program() -> Program<ChatService> {
-    Program::new().named("chat", env!("CARGO_PKG_VERSION")).preset(preset()).routes(routes::ROUTES)
+    Program::new()
+        .named("chat", env!("CARGO_PKG_VERSION"))
+        .preset(preset())
+        .routes(routes::ROUTES)
+        .node(|node| node.event_type::<chat::machine::ChatEvent>(""))
 }
 
 fn main() -> ExitCode {

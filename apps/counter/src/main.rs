@@ -50,7 +50,10 @@ enum Command {
 }
 
 fn program() -> Program<CounterService> {
-    Program::new().named("counter", env!("CARGO_PKG_VERSION")).routes(routes::ROUTES)
+    Program::new()
+        .named("counter", env!("CARGO_PKG_VERSION"))
+        .routes(routes::ROUTES)
+        .node(|node| node.event_type::<u64>(""))
 }
 
 fn main() -> ExitCode {

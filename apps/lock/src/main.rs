@@ -78,7 +78,11 @@ enum Command {
 }
 
 fn program() -> Program<LockServiceV2> {
-    Program::new().named("lock", env!("CARGO_PKG_VERSION")).preset(preset()).routes(routes::ROUTES)
+    Program::new()
+        .named("lock", env!("CARGO_PKG_VERSION"))
+        .preset(preset())
+        .routes(routes::ROUTES)
+        .node(|node| node.event_type::<lock::event::LockEvent>(""))
 }
 
 fn main() -> ExitCode {

@@ -3,6 +3,7 @@
 use std::cell::Cell;
 use std::future::Future;
 use std::rc::Rc;
+use std::slice::from_ref;
 use std::time::Duration;
 
 use actix_web::dev::ServiceResponse;
@@ -27,6 +28,9 @@ use super::{HttpCaller, HttpError, ServerEvent, ServerState, Versioned};
 
 /// A stream of a user checks its credentials at this interval.
 const LOGIN_INTERVAL: Duration = Duration::from_secs(1);
+
+/// A quiet stream sends a comment after this time, so that its client can notice a paused node.
+const SILENCE_MAX: Duration = Duration::from_secs(2);
 
 /// As JSON, a list of bytes takes up to this many times its size.
 const JSON_GROWTH: usize = 4;
@@ -92,7 +96,6 @@ impl HttpCaller {
         let watcher = after.map(|id| client.watch(vec![topic.clone()], id.position));
         let unchecked = Cell::new(after);
         let server = self.server.clone();
-        let memory = self.server().results.clone();
         let next = Rc::new(async move |watcher: &mut Option<Watcher>| {
             let id = |position| EventId::new(&server, position);
             let can_continue = match unchecked.take() {
@@ -100,18 +103,7 @@ impl HttpCaller {
                 None => true,
             };
             if can_continue && let Some(watcher) = watcher {
-                let encoded = loop {
-                    let before = watcher.after();
-                    match watcher.next().await? {
-                        // The node keeps one copy for all streams, so this one fetches it again.
-                        Watched::Event { event, .. }
-                            if event.len() > SMALL_MAX / JSON_GROWTH
-                                && !memory.has_room_for_event() => {}
-                        watched => break watched,
-                    }
-                    *watcher = client.watch(vec![topic.clone()], before);
-                    memory.room_for_event().await;
-                };
+                let encoded = next_with_room(watcher, &client, from_ref(&topic), &server).await?;
                 let watched = match encoded.decode() {
                     // No node can deliver this event, so a client must be able to pass it.
                     Err(fault @ ClientError::ServiceFault(_)) => {
@@ -171,6 +163,9 @@ impl HttpCaller {
                 biased;
                 error = &mut interruption => Err(error),
                 next = events.next() => next?,
+                () = sleep(SILENCE_MAX) => {
+                    Ok((false, ResultChunks::uncounted(ServerEvent::idle().0.into())))
+                }
             };
             Some(match next {
                 Ok((is_last, chunks)) => {
@@ -220,6 +215,27 @@ impl UncheckedWatch {
             Err(denied @ ClientError::Denied) => Err(denied.into()),
             _ => Ok(()),
         }
+    }
+}
+
+/// The next result of a watcher of these topics. A large event waits until the server has room.
+pub(super) async fn next_with_room(
+    watcher: &mut Watcher,
+    client: &Client,
+    topics: &[TopicFilter],
+    server: &ServerState,
+) -> Result<Watched, ClientError> {
+    let memory = &server.results;
+    loop {
+        let before = watcher.after();
+        match watcher.next().await? {
+            // The node keeps one copy for all streams, so this one fetches it again.
+            Watched::Event { event, .. }
+                if event.len() > SMALL_MAX / JSON_GROWTH && !memory.has_room_for_event() => {}
+            watched => return Ok(watched),
+        }
+        *watcher = client.watch(topics.to_vec(), before);
+        memory.room_for_event().await;
     }
 }
 

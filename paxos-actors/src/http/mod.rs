@@ -42,6 +42,7 @@ mod caller_of;
 mod connections;
 mod error;
 pub(crate) mod event_id;
+mod event_route;
 mod events;
 mod headers;
 mod input;
@@ -59,6 +60,7 @@ mod result_memory;
 mod route_closure;
 mod routes;
 mod server_event;
+mod service_schemas;
 mod state;
 mod status_schema;
 mod stream_quota;
@@ -99,6 +101,7 @@ pub use login::{HttpLogin, USER_NAME_MAX};
 pub(crate) use route_closure::RouteClosure;
 pub use route_closure::{RouteInput, RouteOutput};
 pub use server_event::ServerEvent;
+pub(crate) use service_schemas::ServiceSchemas;
 pub use text_keys::to_json;
 pub use versioned::Versioned;
 
@@ -216,7 +219,8 @@ impl Server {
         client: &Client,
         monitor: Arc<NodeMonitor>,
     ) -> Result<Self, StartError> {
-        let ServerConfig { address, service, settings, .. } = config;
+        let ServerConfig { address, settings, .. } = config;
+        let service = config.service.clone();
         let routes = config.routes.to_vec();
         let route_closures = config.route_closures.to_vec();
         let connections = connections_max();
@@ -243,11 +247,13 @@ impl Server {
         });
         let data = web::Data::from(shared.clone());
         let page = web::Data::new(page);
-        let description = service.describe(&routes);
         let targets = route_closures.iter().filter_map(|route| route.target.clone());
+        let description = service.describe(&routes, targets.clone());
         let paths = web::Data::new(PathMethods::of(&description).with(targets.clone()));
         let public_url = settings.http_public_url.as_ref();
-        let description = web::Data::new(Description::new(&description, targets, public_url));
+        let schemas = service.schemas.as_ref();
+        let description =
+            web::Data::new(Description::new(&description, targets, schemas, public_url));
         let app = move || {
             let add = |config: &mut web::ServiceConfig| {
                 for routes in &routes {
@@ -262,13 +268,14 @@ impl Server {
                 .app_data(page.clone())
                 .app_data(description.clone())
                 .app_data(paths.clone())
-                .app_data(web::Data::new(service))
+                .app_data(web::Data::new(service.clone()))
                 .configure(json::configure)
                 .wrap(from_fn(admit))
                 .wrap(data.access.proxy.cors())
                 .wrap(from_fn(response_headers::complete))
                 .configure(|config| routes::add(config, &service))
                 .configure(add)
+                .configure(|config| routes::add_last(config, &service))
                 .default_service(web::to(methods::unknown))
         };
         let bound = listener::bind(address).map_err(|error| config.failed(error))?;

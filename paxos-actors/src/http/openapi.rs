@@ -8,6 +8,7 @@ use utoipa::openapi::OpenApi;
 use super::caller::LAST_EVENT_ID;
 use super::headers::IDEMPOTENCY_KEY;
 use super::request_keys::KEY_MAX;
+use super::service_schemas::{ServiceSchemas, reference};
 use crate::config::public_url::PublicUrl;
 
 const METHODS: [&str; 5] = ["get", "post", "put", "patch", "delete"];
@@ -53,11 +54,15 @@ impl Description {
     pub(super) fn new(
         paths: &OpenApi,
         routes: impl Iterator<Item = (Method, String)>,
+        service: Option<&ServiceSchemas>,
         public_url: Option<&PublicUrl>,
     ) -> Self {
         let mut api = serde_json::to_value(paths).expect("plain data always encodes");
         for (method, pattern) in routes {
             list_route(&mut api["paths"], &method, &pattern);
+        }
+        if let Some(service) = service {
+            service.insert_into(&mut api);
         }
         let schemas = api["components"]["schemas"].clone();
         for (path, item) in api["paths"].as_object_mut().into_iter().flatten() {
@@ -243,10 +248,6 @@ fn parameter<'a>(operation: &'a mut Value, name: &str) -> Option<&'a mut Value> 
 
 fn is_text(schema: &Value) -> bool {
     schema["type"] == "string" || schema["type"][0] == "string"
-}
-
-fn reference(name: &str) -> Value {
-    json!({ "$ref": format!("#/components/schemas/{name}") })
 }
 
 fn resolved<'a>(schema: &'a Value, schemas: &'a Value) -> &'a Value {

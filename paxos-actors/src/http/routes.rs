@@ -4,6 +4,7 @@ use std::future::Future;
 use std::pin::Pin;
 
 use actix_web::HttpResponse;
+use actix_web::http::Method;
 use actix_web::web::{Data, Json, ServiceConfig, get, post};
 use paxos_core::{ReadLevel, StateMachine};
 use paxos_net::Severity;
@@ -13,9 +14,11 @@ use utoipa::openapi::{Info, OpenApi};
 use utoipa::{OpenApi as _, ToSchema};
 
 use super::arguments::{decode, parameters};
+use super::event_route::{self, EventTypes};
 use super::json::{answer, answer_from};
 use super::login::NoUser;
 use super::openapi::Description;
+use super::service_schemas::ServiceSchemas;
 use super::{HttpCaller, HttpError, ReadParameter, Routes, ServerState, Versioned, live, page};
 
 #[derive(Deserialize)]
@@ -50,16 +53,22 @@ struct CommonPaths;
 #[openapi(paths(command, query))]
 struct GenericPaths;
 
+#[derive(utoipa::OpenApi)]
+#[openapi(paths(event_route::events))]
+struct EventPaths;
+
 type Answered = Pin<Box<dyn Future<Output = Result<HttpResponse, HttpError>>>>;
 
 /// The functions that need the types of the service. All else is compiled only once, not for each
 /// service.
-#[derive(Clone, Copy)]
+#[derive(Clone)]
 pub(crate) struct ServiceCalls {
     name: &'static str,
     version: u32,
-    /// Whether the server has `/v1/command` and `/v1/query`.
+    /// Whether the server has `/v1/command`, `/v1/query` and `/v1/events`.
     pub(crate) has_generic_routes: bool,
+    pub(crate) schemas: Option<ServiceSchemas>,
+    pub(crate) event_types: EventTypes,
     command: fn(HttpCaller) -> Answered,
     query: fn(HttpCaller, ReadLevel) -> Answered,
 }
@@ -71,6 +80,8 @@ impl ServiceCalls {
             name: S::NAME,
             version: S::VERSION,
             has_generic_routes: true,
+            schemas: None,
+            event_types: EventTypes::default(),
             command: |caller| {
                 Box::pin(async move {
                     let reply = caller.execute::<S>(&decode(&caller.request, true)?).await?;
@@ -91,14 +102,24 @@ impl ServiceCalls {
         self.name
     }
 
-    /// The description of all paths of the service. `added` are its own.
-    pub(super) fn describe(&self, added: &[Routes]) -> OpenApi {
+    /// The description of all paths of the service. `added` are its own, and `targets` those of its
+    /// own without a description.
+    pub(super) fn describe(
+        &self,
+        added: &[Routes],
+        mut targets: impl Iterator<Item = (Method, String)>,
+    ) -> OpenApi {
         let mut description = CommonPaths::openapi();
         if self.has_generic_routes {
             description.merge(GenericPaths::openapi());
         }
         for routes in added {
             description.merge((routes.openapi)());
+        }
+        let has_own_events =
+            targets.any(|target| target == (Method::GET, event_route::PATH.into()));
+        if self.has_generic_routes && !has_own_events {
+            description.merge(EventPaths::openapi());
         }
         description.info = Info::new(self.name.to_owned(), self.version.to_string());
         description
@@ -117,6 +138,14 @@ pub(super) fn add(config: &mut ServiceConfig, service: &ServiceCalls) {
         .route("/metrics", get().to(metrics))
         .route("/livez", get().to(livez))
         .route("/readyz", get().to(readyz));
+}
+
+/// Adds what must follow the routes of the program, because a released one may have the same path.
+pub(super) fn add_last(config: &mut ServiceConfig, service: &ServiceCalls) {
+    if service.has_generic_routes {
+        config.app_data(Data::new(service.event_types.clone()));
+        config.route(event_route::PATH, get().to(event_route::events));
+    }
 }
 
 /// Runs a command once.

@@ -172,8 +172,35 @@ impl<S: StateMachine> NodeBuilder<S> {
         self.with(|launch| launch.authenticate = Some(Authenticate::waiting(user_of)))
     }
 
-    /// Removes `/v1/command` and `/v1/query`, so that HTTP reaches the service only through its own
-    /// routes. Clients with a certificate can still send every command and query over QUIC.
+    /// Declares the type of the events with topics that begin with `prefix`, so that `/v1/events`
+    /// sends them as JSON. The longest prefix applies. With
+    /// [`Encoding::SelfDescribing`](crate::Encoding::SelfDescribing), most events need no type.
+    #[cfg(feature = "http")]
+    pub fn event_type<E>(self, prefix: &str) -> Self
+    where
+        E: serde::Serialize + serde::de::DeserializeOwned,
+    {
+        self.with(|launch| launch.calls.event_types.add::<E>(prefix))
+    }
+
+    /// Describes the command, the reply, the query and the answer in `/v1/openapi.json`. Each type
+    /// must have the JSON form of that of the service, but can be another one: utoipa 5 has no
+    /// schema for a `Result` or a tuple.
+    #[cfg(feature = "http")]
+    pub fn schemas<Command, Reply, Query, Answer>(self) -> Self
+    where
+        Command: utoipa::ToSchema,
+        Reply: utoipa::ToSchema,
+        Query: utoipa::ToSchema,
+        Answer: utoipa::ToSchema,
+    {
+        let schemas = crate::http::ServiceSchemas::of::<Command, Reply, Query, Answer>();
+        self.with(|launch| launch.calls.schemas = Some(schemas))
+    }
+
+    /// Removes `/v1/command`, `/v1/query` and `/v1/events`, so that HTTP reaches the service only
+    /// through its own routes. Clients with a certificate can still send every command and query
+    /// over QUIC.
     #[cfg(feature = "http")]
     pub fn without_generic_routes(self) -> Self {
         self.with(|launch| launch.calls.has_generic_routes = false)

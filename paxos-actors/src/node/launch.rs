@@ -216,7 +216,7 @@ impl Launch {
         let NodeConfig { routes, folder, .. } = &self.config;
         Some(http::ServerConfig {
             address: self.config.http?,
-            service: self.calls,
+            service: self.calls.clone(),
             routes,
             route_closures: &self.route_closures,
             authenticate: self.authenticate.as_ref(),

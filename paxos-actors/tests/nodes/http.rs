@@ -5,6 +5,7 @@
 mod bank;
 mod cache_buster;
 mod decisions;
+mod event_route;
 mod headers;
 mod logins;
 mod repeats;

@@ -1,0 +1,173 @@
+//! `GET /v1/events`: the events of any service, by their topics.
+
+use actix_web::HttpResponse;
+use actix_web::web::Data;
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use bytes::Bytes;
+use paxos_core::encoding::marks::failure_in;
+use paxos_core::{Encoding, Position, Slot, TopicFilter};
+use paxos_net::{ClientError, Watched};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use utoipa::IntoParams;
+
+use super::arguments::Arguments;
+use super::event_id::EventId;
+use super::events::next_with_room;
+use super::{HttpCaller, HttpError, ServerEvent, Versioned};
+
+pub(super) const PATH: &str = "/v1/events";
+
+/// The types that a program has declared for its events, by the beginning of their topics.
+#[derive(Clone, Default)]
+pub(crate) struct EventTypes(Vec<(String, EventEncoder)>);
+
+/// Gives the JSON of an event, with its content as one type.
+type EventEncoder = fn(&PublishedEvent) -> Result<serde_json::Result<String>, ClientError>;
+
+struct PublishedEvent {
+    position: Position,
+    topic: String,
+    bytes: Bytes,
+}
+
+#[derive(Serialize)]
+struct EventFields<'a, C> {
+    topic: &'a str,
+    slot: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    event: Option<C>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    bytes: Option<String>,
+}
+
+#[derive(Serialize)]
+struct Lag {
+    lagged: bool,
+}
+
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+#[serde(deny_unknown_fields)]
+pub(super) struct EventSelection {
+    /// Only events with this topic.
+    topic: Option<String>,
+    /// Only events with topics that begin with this text. With `topic`, both kinds.
+    prefix: Option<String>,
+    /// Begin after this slot, such as the `slot` of a read. Default: the last chosen one.
+    after: Option<u64>,
+}
+
+impl EventTypes {
+    pub(crate) fn add<E: Serialize + DeserializeOwned>(&mut self, prefix: &str) {
+        self.0.push((prefix.to_owned(), PublishedEvent::json_as::<E>));
+    }
+
+    /// Only the self-describing encoding can be read without a type.
+    fn json_of(&self, event: &PublishedEvent) -> Result<serde_json::Result<String>, ClientError> {
+        let declared = self.0.iter().filter(|(prefix, _)| event.topic.starts_with(prefix));
+        if let Some((_, encode)) = declared.max_by_key(|(prefix, _)| prefix.len()) {
+            return encode(event);
+        }
+        if let Some(why) = failure_in(&event.bytes) {
+            return Err(ClientError::ServiceFault(why.to_owned()));
+        }
+        if Encoding::of(&event.bytes) == Encoding::SelfDescribing
+            && let Ok(json) = event.json_as::<Value>()
+        {
+            return Ok(json);
+        }
+        Ok(event.json(None::<()>))
+    }
+}
+
+impl PublishedEvent {
+    fn decode<E: DeserializeOwned>(&self) -> Result<E, ClientError> {
+        let PublishedEvent { position, bytes, .. } = self;
+        let encoded =
+            Watched::Event { position: *position, topic: String::new(), event: bytes.clone() };
+        match encoded.decode()? {
+            Watched::Event { event, .. } => Ok(event),
+            _ => unreachable!("decoding keeps the variant"),
+        }
+    }
+
+    fn json_as<E: Serialize + DeserializeOwned>(
+        &self,
+    ) -> Result<serde_json::Result<String>, ClientError> {
+        Ok(self.json(Some(self.decode::<E>()?)))
+    }
+
+    /// Without a content, it has the encoded bytes.
+    fn json(&self, event: Option<impl Serialize>) -> serde_json::Result<String> {
+        let bytes = event.is_none().then(|| BASE64_STANDARD.encode(&self.bytes));
+        Versioned::of(EventFields { topic: &self.topic, slot: self.position.slot.0, event, bytes })
+            .to_json()
+    }
+}
+
+/// The events of the service, as server-sent events.
+#[utoipa::path(
+    get,
+    path = "/v1/events",
+    tag = "node",
+    params(
+        EventSelection,
+        ("Last-Event-ID" = Option<String>, Header, nullable = false,
+         description = "Continue after the event with this id, also at another node.")
+    ),
+    responses((status = 200, content_type = "text/event-stream", body = String))
+)]
+pub(super) async fn events(
+    caller: HttpCaller,
+    types: Data<EventTypes>,
+    selection: Arguments<EventSelection>,
+) -> Result<HttpResponse, HttpError> {
+    let EventSelection { topic, prefix, after } = selection.into_inner();
+    let prefix = prefix.or_else(|| topic.is_none().then(String::new));
+    let topics = topic.map(TopicFilter::Exact).into_iter().chain(prefix.map(TopicFilter::Prefix));
+    let topics: Vec<_> = topics.collect();
+    let server = caller.server().clone();
+    let client = caller.client().clone();
+    let of_slot =
+        after.map(|slot| EventId::new(&server, Position::start_of(Slot(slot.saturating_add(1)))));
+    let requested = caller.last_event_id::<EventId>()?.or(of_slot);
+    let (start, is_lagged) = match requested {
+        Some(id) if id.is_in_log(&server).await? => (id.position, false),
+        _ => (Position::start_of(client.read_index().await?), requested.is_some()),
+    };
+    caller.check_watch(topics.clone()).await?;
+    let id = EventId::new(&server, start);
+    let first = if is_lagged { lag(id) } else { ServerEvent::progress(id) };
+    let watcher = client.watch(topics.clone(), start);
+    caller.stream((Some(first), watcher), move |(first, mut watcher)| {
+        let server = server.clone();
+        let client = client.clone();
+        let topics = topics.clone();
+        let types = types.clone();
+        async move {
+            if let Some(first) = first {
+                return Ok((first, (None, watcher)));
+            }
+            let watched = next_with_room(&mut watcher, &client, &topics, &server).await?;
+            let id = EventId::new(&server, watcher.after());
+            let event = match watched {
+                Watched::Event { position, topic, event: bytes } => {
+                    match types.json_of(&PublishedEvent { position, topic, bytes }) {
+                        Ok(json) => ServerEvent::of_json(id, json),
+                        Err(error) => ServerEvent::error_at(id, &error.into()),
+                    }
+                }
+                Watched::Lagged { .. } => lag(id),
+                Watched::Idle { .. } => ServerEvent::progress(id),
+            };
+            Ok((event, (None, watcher)))
+        }
+    })
+}
+
+fn lag(id: EventId) -> ServerEvent {
+    ServerEvent::new(id, &Lag { lagged: true })
+}
