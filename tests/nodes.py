@@ -62,7 +62,8 @@ def require_command(command, package):
     if os.geteuid() == 0 and shutil.which("apt-get"):
         try:
             for words in (["update"], ["install", "-y", "--no-install-recommends", package]):
-                subprocess.run(["apt-get", "-q", *words], stdout=sys.stderr, timeout=300, check=False)
+                subprocess.run(["apt-get", "-q", "-o", "DPkg::Lock::Timeout=200", *words],
+                               stdout=sys.stderr, timeout=300, check=False)
         except subprocess.TimeoutExpired:
             pass
     if not shutil.which(command):

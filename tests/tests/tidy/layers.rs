@@ -87,9 +87,10 @@ fn no_library_mentions_an_app() {
         let crate_folder = root().join(name);
         let sources = rust_files(&crate_folder);
         // A library may use the name of an app for a module of its own, such as `lock`.
-        // "Leadership" is a common term in all crates.
+        // "Leadership" and "clients" are common terms in all crates.
         let own = |app: &str| {
-            app == "leadership" || sources.iter().any(|path| path.file_stem() == Some(app.as_ref()))
+            ["leadership", "clients"].contains(&app)
+                || sources.iter().any(|path| path.file_stem() == Some(app.as_ref()))
         };
         let others: Vec<_> = apps.iter().filter(|app| !own(app)).collect();
         // Neither imports nor string literals may name an app.

@@ -1,0 +1,177 @@
+"""Acquires a lock of the service `lock`, renews it, and reports its loss."""
+
+import asyncio
+import json
+import math
+import threading
+import time
+import uuid
+from collections.abc import AsyncIterator, Callable
+from contextlib import aclosing, asynccontextmanager, suppress
+from typing import Any
+from urllib.parse import quote
+
+from .calls import PATIENCE, Nodes, Request
+from .errors import LockBusy, LockLost, OutcomeUnknown, PaxosError, Rejected, Unavailable
+from .streams import follow
+
+RENEW_AFTER = 0.2
+"""The part of the ttl between two renewals."""
+
+LOST_AFTER = 0.7
+"""The part of the ttl after which a lock counts as lost. The rest is the time of the holder to
+stop, and covers a drift of the clocks."""
+
+
+class Moment:
+    """The monotonic clock can stand still while the host is suspended, so both clocks count."""
+
+    def __init__(self) -> None:
+        self.monotonic = time.monotonic()
+        self.wall = time.time()
+
+    def age(self) -> float:
+        return max(time.monotonic() - self.monotonic, time.time() - self.wall)
+
+
+class HeldLock:
+    """A lock while its block runs. Any thread may use it."""
+
+    def __init__(self, name: str, token: int, ttl: float, renewed: Moment) -> None:
+        self.name = name
+        self.token = token
+        """The fencing token. Send it with each write, and let the resource refuse lower ones."""
+        self._ttl = ttl
+        self._renewed = renewed
+        """When the last successful renewal began. The cluster counts from a later moment."""
+        self._lost = threading.Event()
+
+    @property
+    def lost(self) -> bool:
+        """Whether the work must stop. It asks the clock, so it is also right after a pause."""
+        if self._seconds_left() <= 0:
+            self._lost.set()
+        return self._lost.is_set()
+
+    def check(self) -> None:
+        """Raises `LockLost` if the work must stop."""
+        if self.lost:
+            raise LockLost(f"the lock {self.name!r} with the token {self.token} is lost")
+
+    def wait_for_loss(self, timeout: float | None = None) -> bool:
+        """Blocks this thread until the lock is lost, or for `timeout` seconds. Returns `lost`."""
+        return self.lost or self._lost.wait(timeout) or self.lost
+
+    def _seconds_left(self) -> float:
+        return self._ttl * LOST_AFTER - self._renewed.age()
+
+
+class LockSession:
+    """One attempt to hold one lock."""
+
+    def __init__(self, nodes: Nodes, name: str, ttl: float, shared: bool, timeout: float) -> None:
+        self.nodes = nodes
+        self.name = name
+        self.ttl = ttl
+        self.mode = "shared" if shared else "exclusive"
+        self.timeout = timeout
+        self.path = f"/v1/locks/{quote(name, safe='')}"
+        self.id: int | None = None
+
+    @asynccontextmanager
+    async def hold(
+        self, wait: float | None, on_loss: Callable[[], object]
+    ) -> AsyncIterator[HeldLock]:
+        """Calls `on_loss` at most once, and raises `LockLost` at the end of that block."""
+        try:
+            held = await self.acquire(math.inf if wait is None else time.monotonic() + wait)
+            renewing = asyncio.create_task(self.renew(held, on_loss))
+            try:
+                yield held
+            finally:
+                renewing.cancel()
+            held.check()
+        finally:
+            await self.close()
+
+    async def acquire(self, deadline: float) -> HeldLock:
+        changed = asyncio.Event()
+        watching: asyncio.Task[None] | None = None
+        try:
+            while True:
+                changed.clear()
+                began = Moment()
+                reason = "another client holds it"
+                try:
+                    token = await self.ask()
+                except (Unavailable, OutcomeUnknown) as error:
+                    token, reason = None, str(error)
+                if token is not None:
+                    # After a slow answer, too little of the ttl may be left to begin the work.
+                    if began.age() < self.ttl * LOST_AFTER / 2:
+                        return HeldLock(self.name, token, self.ttl, began)
+                    reason = "the answers of the cluster are too slow for this ttl"
+                    changed.set()
+                left = deadline - time.monotonic()
+                if left <= 0:
+                    raise LockBusy(f"the lock {self.name!r} was not granted: {reason}")
+                watching = watching or asyncio.create_task(self.watch(changed))
+                with suppress(TimeoutError):
+                    async with asyncio.timeout(min(left, self.ttl * RENEW_AFTER)):
+                        await changed.wait()
+        finally:
+            if watching:
+                watching.cancel()
+
+    async def ask(self) -> int | None:
+        """Joins the queue, or renews the place in it. Returns the token once there is one."""
+        body: dict[str, Any] = {"wait": True, "mode": self.mode}
+        body |= {"ttl": self.ttl} if self.id is None else {"session": self.id}
+        key = str(uuid.uuid4()) if self.id is None else None
+        request = Request("POST", self.path, body=json.dumps(body).encode(), key=key)
+        began = Moment()
+        try:
+            answer = await self.nodes.call(request, self.timeout, self.patience())
+        except Rejected as error:
+            # A session can expire during an outage, even before its first answer arrives.
+            if error.status != 409 or (self.id is None and began.age() < self.ttl * LOST_AFTER):
+                raise
+            self.id = None
+            return None
+        self.id = answer["session"]
+        token: int | None = answer["token"]
+        return token
+
+    async def watch(self, changed: asyncio.Event) -> None:
+        """It only shortens the wait, so its errors do not matter."""
+        with suppress(PaxosError):
+            async with aclosing(follow(self.nodes, self.path, {"follow": "true"})) as changes:
+                async for _ in changes:
+                    changed.set()
+
+    async def renew(self, held: HeldLock, on_loss: Callable[[], object]) -> None:
+        # Unlike a renewal of the session, this notices that an administrator has taken the lock.
+        body = json.dumps({"session": self.id, "mode": self.mode}).encode()
+        try:
+            while not held.lost:
+                await asyncio.sleep(self.ttl * RENEW_AFTER - held._renewed.age())
+                began = Moment()
+                request = Request("POST", self.path, body=body)
+                answer = await self.nodes.call(request, held._seconds_left(), self.patience())
+                if answer["token"] != held.token or held.lost:
+                    break
+                held._renewed = began
+        except PaxosError:
+            pass
+        held._lost.set()
+        on_loss()
+
+    async def close(self) -> None:
+        """If this fails, the session expires."""
+        if self.id is not None:
+            with suppress(PaxosError):
+                request = Request("DELETE", f"/v1/sessions/{self.id}")
+                await self.nodes.call(request, min(self.timeout, self.ttl), self.patience())
+
+    def patience(self) -> float:
+        return min(PATIENCE, self.ttl / 10)

@@ -1,0 +1,51 @@
+import { X509Certificate, createPrivateKey } from "node:crypto";
+import { readFileSync } from "node:fs";
+import { join } from "node:path";
+
+const LINE_PREFIX = "paxos1.";
+
+export interface TlsFiles {
+  ca?: string[];
+  cert?: string;
+  key?: string;
+}
+
+/** `credential` is the line of `PAXOS_CREDENTIAL`, or a folder with the three `.pem` files. */
+export function tlsFiles(credential?: string, ca?: string): TlsFiles {
+  let files: TlsFiles = {};
+  if (credential?.trim().startsWith(LINE_PREFIX)) files = ofLine(credential.trim());
+  else if (credential !== undefined) files = ofFolder(credential);
+  if (ca !== undefined) files.ca = [...(files.ca ?? []), readFileSync(ca, "utf8")];
+  return files;
+}
+
+function ofFolder(folder: string): TlsFiles {
+  const read = (name: string): string => {
+    try {
+      return readFileSync(join(folder, name), "utf8");
+    } catch {
+      // The text may be a damaged credential or a secret, so the error must not quote it.
+      throw new TypeError(
+        `the credential is neither a line of \`certs new\`, nor a folder with a readable ${name}`,
+      );
+    }
+  };
+  return { ca: [read("ca.pem")], cert: read("cert.pem"), key: read("key.pem") };
+}
+
+function ofLine(line: string): TlsFiles {
+  const parts = line.slice(LINE_PREFIX.length).split(".");
+  const [cert, key, ...authorities] = parts.map((part) => Buffer.from(part, "base64url"));
+  const pem = (der: Buffer): string => new X509Certificate(der).toString();
+  try {
+    if (!cert || !key || authorities.length === 0) throw new RangeError("too few parts");
+    const privateKey = createPrivateKey({ key, format: "der", type: "pkcs8" });
+    return {
+      ca: authorities.map(pem),
+      cert: pem(cert),
+      key: privateKey.export({ format: "pem", type: "pkcs8" }).toString(),
+    };
+  } catch (cause) {
+    throw new TypeError("the credential is incomplete: copy the whole file", { cause });
+  }
+}

@@ -1,0 +1,185 @@
+import { randomUUID } from "node:crypto";
+import { setTimeout as sleep } from "node:timers/promises";
+
+import { Call, PATIENCE_MS } from "./calls.js";
+import { LockBusy, LockLost, OutcomeUnknown, Rejected, Unavailable } from "./errors.js";
+import type { Nodes, Request } from "./nodes.js";
+import { follow } from "./streams.js";
+import { type Integer, encode } from "./values.js";
+import { Moment, Wakeup } from "./waits.js";
+
+/** The part of the ttl between two renewals. */
+const RENEW_AFTER = 0.2;
+
+/**
+ * The part of the ttl after which a lock counts as lost. The rest is the time of the holder to
+ * stop, and covers a drift of the clocks.
+ */
+const LOST_AFTER = 0.7;
+
+export interface LockOptions {
+  /** Without a renewal, the cluster grants the lock again after this time. Default: 10,000. */
+  ttlMs?: number;
+  /** After this time, the call fails with `LockBusy`. Default: no limit. */
+  waitMs?: number;
+  /** Whether other shared holders may have the lock too. */
+  shared?: boolean;
+  /** Ends the wait for the lock. */
+  signal?: AbortSignal;
+}
+
+/** A lock while its callback runs. */
+export interface HeldLock {
+  /** The fencing token. Send it with each write, and let the resource refuse lower ones. */
+  readonly token: bigint;
+  /** Aborts with `LockLost`, a quarter of the ttl before the cluster can grant the lock again. */
+  readonly signal: AbortSignal;
+  /** Throws `LockLost` if the work must stop. Unlike the signal, it needs no free event loop. */
+  readonly check: () => void;
+}
+
+interface Acquired {
+  session: Integer;
+  token: Integer | null;
+}
+
+/** One attempt to hold one lock. */
+export class LockSession {
+  readonly #path: string;
+  readonly #ttl: number;
+  readonly #mode: string;
+  #id?: Integer;
+  /** When the last successful request began. The cluster counts from a later moment. */
+  #renewed = new Moment();
+
+  constructor(
+    private readonly nodes: Nodes,
+    private readonly name: string,
+    private readonly options: LockOptions,
+    private readonly timeout: number,
+  ) {
+    this.#path = `/v1/locks/${encodeURIComponent(name)}`;
+    this.#ttl = options.ttlMs ?? 10_000;
+    this.#mode = options.shared ? "shared" : "exclusive";
+  }
+
+  async hold<T>(work: (lock: HeldLock) => T | Promise<T>): Promise<T> {
+    const ended = new AbortController();
+    try {
+      const token = await this.#acquire();
+      const loss = new AbortController();
+      const lose = (): void =>
+        loss.abort(new LockLost(`the lock "${this.name}" with the token ${token} is lost`));
+      const check = (): void => {
+        if (this.#timeLeft() <= 0) lose();
+        loss.signal.throwIfAborted();
+      };
+      const onEnd = (): void => (ended.signal.aborted ? undefined : lose());
+      this.#renew(token, ended.signal).then(onEnd, onEnd);
+      try {
+        const result = await work({ token, signal: loss.signal, check });
+        check();
+        return result;
+      } catch (error) {
+        // Functions of Node.js wrap the reason of a signal in an error of their own.
+        const isAbort = error instanceof Error && error.name === "AbortError";
+        throw isAbort && loss.signal.aborted ? loss.signal.reason : error;
+      }
+    } finally {
+      ended.abort();
+      await this.#close();
+    }
+  }
+
+  async #acquire(): Promise<bigint> {
+    const { waitMs = Infinity, signal } = this.options;
+    const deadline = performance.now() + waitMs;
+    const changed = new Wakeup();
+    const wake = (): void => changed.set();
+    const granted = new AbortController();
+    let watching: Promise<void> | undefined;
+    signal?.addEventListener("abort", wake);
+    try {
+      for (;;) {
+        this.#renewed = new Moment();
+        let reason = "another client holds it";
+        let token: Integer | null = null;
+        try {
+          token = await this.#ask();
+        } catch (error) {
+          if (!(error instanceof Unavailable || error instanceof OutcomeUnknown)) throw error;
+          reason = error.message;
+        }
+        signal?.throwIfAborted();
+        if (token !== null) {
+          // After a slow answer, too little of the ttl may be left to begin the work.
+          if (this.#timeLeft() > (this.#ttl * LOST_AFTER) / 2) return BigInt(token);
+          reason = "the answers of the cluster are too slow for this ttl";
+          changed.set();
+        }
+        const left = deadline - performance.now();
+        if (left <= 0) throw new LockBusy(`the lock "${this.name}" was not granted: ${reason}`);
+        // The watch only shortens the wait, so its errors do not matter.
+        watching ??= this.#watch(changed, granted.signal).catch(() => undefined);
+        await changed.wait(Math.min(left, this.#ttl * RENEW_AFTER));
+      }
+    } finally {
+      signal?.removeEventListener("abort", wake);
+      granted.abort();
+    }
+  }
+
+  /** Joins the queue, or renews the place in it. Returns the token once there is one. */
+  async #ask(): Promise<Integer | null> {
+    const isNew = this.#id === undefined;
+    const own = isNew ? { ttl: this.#ttl / 1000 } : { session: this.#id };
+    const body = encode({ wait: true, mode: this.#mode, ...own });
+    const key = isNew ? randomUUID() : undefined;
+    try {
+      const request: Request = { method: "POST", path: this.#path, body, key };
+      const answer = await this.#call(request).run<Acquired>(this.timeout, this.options.signal);
+      this.#id = answer.session;
+      return answer.token;
+    } catch (error) {
+      // A session can expire during an outage, even before its first answer arrives.
+      const mayBeExpired = !isNew || this.#timeLeft() <= 0;
+      if (!(error instanceof Rejected && error.status === 409 && mayBeExpired)) throw error;
+      this.#id = undefined;
+      return null;
+    }
+  }
+
+  async #watch(changed: Wakeup, signal: AbortSignal): Promise<void> {
+    const changes = follow(this.nodes, this.#path, { follow: "true" }, signal);
+    while (!(await changes.next()).done) changed.set();
+  }
+
+  /** Returns or fails at the loss of the lock, or at the signal. */
+  async #renew(token: bigint, signal: AbortSignal): Promise<void> {
+    // Unlike a renewal of the session, this notices that an administrator has taken the lock.
+    const body = encode({ session: this.#id, mode: this.#mode });
+    for (;;) {
+      await sleep(Math.max(this.#ttl * RENEW_AFTER - this.#renewed.age(), 0), null, { signal });
+      const began = new Moment();
+      const call = this.#call({ method: "POST", path: this.#path, body });
+      const answer = await call.run<Acquired>(this.#timeLeft(), signal);
+      if (answer.token === null || BigInt(answer.token) !== token || this.#timeLeft() <= 0) return;
+      this.#renewed = began;
+    }
+  }
+
+  /** If this fails, the session expires. */
+  async #close(): Promise<void> {
+    if (this.#id === undefined) return;
+    const call = this.#call({ method: "DELETE", path: `/v1/sessions/${this.#id}` });
+    await call.run(Math.min(this.timeout, this.#ttl)).catch(() => undefined);
+  }
+
+  #timeLeft(): number {
+    return this.#ttl * LOST_AFTER - this.#renewed.age();
+  }
+
+  #call(request: Request): Call {
+    return new Call(this.nodes, request, Math.min(PATIENCE_MS, this.#ttl / 10));
+  }
+}

@@ -1,0 +1,95 @@
+"""Lets the scenarios call the Python client. Each line of stdin is a request, and runs at once.
+
+usage: driver.py blocking|asyncio
+"""
+
+import asyncio
+import dataclasses
+import inspect
+import json
+import sys
+import threading
+
+import paxos_client
+
+IS_BLOCKING = sys.argv[1] == "blocking"
+CLIENTS = {}
+OUTPUT = threading.Lock()
+
+
+def send(**fields):
+    with OUTPUT:
+        print(json.dumps(fields, default=dataclasses.asdict), flush=True)
+
+
+def note(request, word, lock):
+    with open(request["log"], "a") as log:
+        log.write(f"{word} {lock.token}\n")
+
+
+def begin(request):
+    """Calls the method of a request. Its result may be an iterator or a coroutine."""
+    target = CLIENTS[request["client"]]
+    if "of" in request:
+        kind, name = request["of"]
+        target = getattr(target, kind)(name)
+    return getattr(target, request["method"])(*request["arguments"], **request["options"])
+
+
+def run_blocking(request):
+    result = begin(request)
+    if request["method"] == "lock":
+        with result as lock:
+            note(request, "enter", lock)
+            lock.wait_for_loss(request["seconds"])
+            note(request, "leave", lock)
+        return lock.token
+    if inspect.isgenerator(result):
+        for item in result:
+            send(id=request["id"], item=item)
+    return result
+
+
+async def run_async(request):
+    result = begin(request)
+    if request["method"] == "lock":
+        async with result as lock:
+            note(request, "enter", lock)
+            try:
+                await asyncio.sleep(request["seconds"])
+            finally:
+                note(request, "leave", lock)
+        return lock.token
+    if inspect.isasyncgen(result):
+        async for item in result:
+            send(id=request["id"], item=item)
+    return await result
+
+
+def connect(request):
+    kind = paxos_client.Client if IS_BLOCKING else paxos_client.AsyncClient
+    CLIENTS[request["client"]] = kind(*request["arguments"], **request["options"])
+
+
+def serve(request, loop):
+    try:
+        if request["method"] == "connect":
+            result = connect(request)
+        elif IS_BLOCKING:
+            result = run_blocking(request)
+        else:
+            result = asyncio.run_coroutine_threadsafe(run_async(request), loop).result()
+        send(id=request["id"], result=result)
+    except Exception as error:
+        send(id=request["id"], error=type(error).__name__, text=str(error),
+             key=getattr(error, "key", None))
+
+
+def main():
+    loop = asyncio.new_event_loop()
+    threading.Thread(target=loop.run_forever, daemon=True).start()
+    for line in sys.stdin:
+        threading.Thread(target=serve, args=[json.loads(line), loop], daemon=True).start()
+
+
+main()
