@@ -2,6 +2,7 @@
 systemd-nspawn in a network namespace. Nothing that they write reaches this machine."""
 
 import os
+import re
 import shutil
 import signal
 import subprocess
@@ -21,6 +22,12 @@ CGROUPS = [path for path in map(Path, ("/sys/fs/cgroup", "/sys/fs/cgroup/systemd
 
 def run(*line):
     subprocess.run(line, check=True)
+
+
+def blocks(page):
+    """The shell commands on a page of the manual."""
+    text = (Path(__file__).resolve().parents[2] / "docs/operate" / page).read_text()
+    return re.findall(r"^```sh\n(.*?)^```", text, re.M | re.S)
 
 
 def released(path):
