@@ -17,6 +17,8 @@ ANSWERS = {
     "no token": (401, {"error": "who are you", "code": "outcome_unknown"}),
     "partly": (422, {"error": "a step has failed", "code": "partly_applied"}),
     "suspects": (500, {"error": "two deaths", "code": "suspected"}),
+    "proxy denies": (403, "forbidden"),
+    "proxy loses": (502, "bad gateway"),
     "proxy": (503, "no server is available"),
 }
 # The method, the nodes, the result, and the nodes that must never get the request. A node that
@@ -31,6 +33,8 @@ CASES = [
     ("command", ["no token", "ok"], "Rejected", [1]),
     ("command", ["unknown", "no token"], "OutcomeUnknown", []),
     ("command", ["unknown", "rejects"], "Rejected", []),
+    ("command", ["dies", "proxy denies"], "OutcomeUnknown", []),
+    ("query", ["proxy loses", "proxy loses", "ok"], "Suspected", [2]),
     ("query", ["dies", "dies", "ok"], "Suspected", [2]),
     ("query", ["suspects", "ok"], "Suspected", [1]),
     ("query", ["down", "down", "dies", "no quorum", "ok"], 7, []),
@@ -43,6 +47,8 @@ class ScriptedNode(BaseHTTPRequestHandler):
     def do_GET(self):
         if self.server.behaviour == "paused":
             self.server.ended.wait()
+        elif self.path != "/livez":
+            self.answer(404, {"error": "there is no stream"})
         else:
             self.answer(200, {"status": "ok"})
 
@@ -103,3 +109,20 @@ def check_own_key(driver):
     client = driver.connect(f"http://{free_addresses(1)[0]}", timeout=0.2)
     failed = client.error("command", None, key="mine")
     require((failed.name, failed.key) == ("OutcomeUnknown", "mine"), f"{driver.name}: {failed}")
+
+
+def check_unanswered_lock(driver, log):
+    """A second key would open a second session, which would wait behind the first one."""
+    with ExitStack() as stack:
+        url, keys = start(stack, "unknown")
+        held = driver.connect(url, timeout=0.5).hold("door", log, 0, wait=2, ttl=1)
+        require(held.exception(60).name == "LockBusy", f"{driver.name}: {held}")
+        require(len(keys) > 1 and len(set(keys)) == 1, f"{driver.name} has used the keys {keys}")
+
+
+def check_secrets(driver):
+    url = f"http://{free_addresses(1)[0]}"
+    client = driver.connect(url, token="hunter2\n", timeout=0.2)
+    with_user = url.replace("//", "//me:hunter2@")
+    for error in (client.error("command", None), client.error("connect", with_user)):
+        require("hunter2" not in str(error), f"{driver.name}: {error}")

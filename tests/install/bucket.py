@@ -109,10 +109,19 @@ class Bucket:
         self.set("BUCKET_KEEP=1s")
         everything = self.files()
         newest = self.local_files("base-*")[-1]
+        oldest = int(self.local_files("base-*")[0][-25:-5])
         self.host.run(f"sudo cp -p {newest} intact; sudo truncate --size 100 {newest}")
         require(not self.copy() and self.files() == everything, "a damaged folder deletes files")
+        # The bucket gets a damaged base, which the next copy must replace.
+        self.with_rclone(f"echo damaged | rclone rcat vault:{history}/{Path(newest).name}")
         self.host.run(f"sudo cp -p intact {newest}")
         require(self.copy() and self.files() < everything, "no old file leaves the bucket")
+
+        everything = self.files()
+        self.host.run(f"sudo find {FOLDER} -name 'log-*' -delete")
+        self.copy()
+        lost = {name for name in everything - self.files() if int(name[-26:-6]) > oldest}
+        require(not lost, f"a folder without its log deletes {lost}")
 
         everything = self.files()
         self.host.run(f"sudo find {FOLDER} -type f ! -name follow.json -delete")

@@ -76,12 +76,14 @@ export class Client {
   /** `urls` are the nodes, such as `https://h1:8400`. One text can have several, with commas. */
   constructor(urls: string | string[], options: ClientOptions = {}) {
     const listed = typeof urls === "string" ? urls.split(/[\s,]+/).filter(Boolean) : urls;
-    const isValid = (url: string): boolean => /^https?:\/\//.test(url) && URL.canParse(url);
+    // Errors name the addresses, so those must have no password.
+    const isValid = (url: string): boolean => /^https?:\/\/[^@]+$/.test(url) && URL.canParse(url);
     if (listed.length === 0 || !listed.every(isValid)) {
-      throw new TypeError("give the HTTP address of each node, such as https://h1:8400");
+      throw new TypeError("give each node as an address like https://h1:8400, without a user");
     }
     const distinct = new Set(listed.map((url) => url.replace(/\/$/, "")));
-    this.nodes = new Nodes([...distinct], tlsFiles(options.credential, options.ca), options.token);
+    const tls = tlsFiles(options.credential, options.ca);
+    this.nodes = new Nodes([...distinct], tls, options.token?.trim());
     this.#timeout = options.timeoutMs ?? 10_000;
   }
 
@@ -114,8 +116,8 @@ export class Client {
   /** Yields each event once and in order. It waits for the cluster without a limit. */
   async *watch<E = unknown>(options: WatchOptions = {}): AsyncGenerator<ServiceEvent<E> | Lagged> {
     const { topic, prefix, after, signal } = options;
-    const items = follow<EventFields<E>>(this.nodes, "/v1/events", { topic, prefix, after }, signal);
-    for await (const item of items) {
+    const parameters = { topic, prefix, after };
+    for await (const item of follow<EventFields<E>>(this.nodes, "/v1/events", parameters, signal)) {
       if (item.type === "lagged") {
         yield item;
       } else if (item.body.lagged) {

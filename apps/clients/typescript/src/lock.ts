@@ -17,6 +17,9 @@ const RENEW_AFTER = 0.2;
  */
 const LOST_AFTER = 0.7;
 
+/** The time that a request gets even at the end of a wait. */
+const ANSWER_MS = 3000;
+
 export interface LockOptions {
   /** Without a renewal, the cluster grants the lock again after this time. Default: 10,000. */
   ttlMs?: number;
@@ -49,6 +52,8 @@ export class LockSession {
   readonly #ttl: number;
   readonly #mode: string;
   #id?: Integer;
+  /** The key of a request that may have opened a session, until its answer arrives. */
+  #key?: string;
   /** When the last successful request began. The cluster counts from a later moment. */
   #renewed = new Moment();
 
@@ -105,7 +110,8 @@ export class LockSession {
         let reason = "another client holds it";
         let token: Integer | null = null;
         try {
-          token = await this.#ask();
+          const left = Math.max(deadline - performance.now(), ANSWER_MS);
+          token = await this.#ask(Math.min(left, this.timeout), signal);
         } catch (error) {
           if (!(error instanceof Unavailable || error instanceof OutcomeUnknown)) throw error;
           reason = error.message;
@@ -130,19 +136,21 @@ export class LockSession {
   }
 
   /** Joins the queue, or renews the place in it. Returns the token once there is one. */
-  async #ask(): Promise<Integer | null> {
-    const isNew = this.#id === undefined;
-    const own = isNew ? { ttl: this.#ttl / 1000 } : { session: this.#id };
+  async #ask(timeout: number, signal?: AbortSignal): Promise<Integer | null> {
+    const own = this.#id === undefined ? { ttl: this.#ttl / 1000 } : { session: this.#id };
     const body = encode({ wait: true, mode: this.#mode, ...own });
-    const key = isNew ? randomUUID() : undefined;
+    const isRepeat = this.#id !== undefined || this.#key !== undefined;
+    const key = isRepeat ? this.#key : randomUUID();
+    this.#key = undefined;
     try {
-      const request: Request = { method: "POST", path: this.#path, body, key };
-      const answer = await this.#call(request).run<Acquired>(this.timeout, this.options.signal);
+      const request: Request = { method: "POST", path: this.#path, body, key, isRepeat };
+      const answer = await this.#call(request).run<Acquired>(timeout, signal);
       this.#id = answer.session;
       return answer.token;
     } catch (error) {
+      if (error instanceof OutcomeUnknown) this.#key = key;
       // A session can expire during an outage, even before its first answer arrives.
-      const mayBeExpired = !isNew || this.#timeLeft() <= 0;
+      const mayBeExpired = isRepeat || this.#timeLeft() <= 0;
       if (!(error instanceof Rejected && error.status === 409 && mayBeExpired)) throw error;
       this.#id = undefined;
       return null;
@@ -170,9 +178,10 @@ export class LockSession {
 
   /** If this fails, the session expires. */
   async #close(): Promise<void> {
+    if (this.#key !== undefined) await this.#ask(ANSWER_MS).catch(() => undefined);
     if (this.#id === undefined) return;
     const call = this.#call({ method: "DELETE", path: `/v1/sessions/${this.#id}` });
-    await call.run(Math.min(this.timeout, this.#ttl)).catch(() => undefined);
+    await call.run(ANSWER_MS).catch(() => undefined);
   }
 
   #timeLeft(): number {

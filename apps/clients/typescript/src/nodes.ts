@@ -74,17 +74,15 @@ export class Nodes {
 
   /** One attempt. It calls `onSent` before its first byte, and sends nothing after the signal. */
   send(url: string, request: Request, signal: AbortSignal, onSent: () => void): Promise<Outcome> {
-    const { origin, pathname } = new URL(url);
     const headers = { ...this.headers };
     if (request.body !== undefined) headers["content-type"] = "application/json";
     if (request.key !== undefined) headers["idempotency-key"] = request.key;
-    const path = pathname.replace(/\/$/, "") + request.path;
     const chunks: Buffer[] = [];
     let isSent = false;
     let status = 0;
     return new Promise((resolve) => {
       this.agent.dispatch(
-        { origin, path, method: request.method, headers, body: request.body },
+        { ...target(url, request.path), method: request.method, headers, body: request.body },
         {
           onRequestStart(controller) {
             const abort = (): void => controller.abort(new Error("the call has ended"));
@@ -105,12 +103,19 @@ export class Nodes {
           onResponseError(_, error) {
             const isInvalid = "code" in error && error.code === "UND_ERR_INVALID_ARG";
             const kind = isSent ? "died" : isInvalid ? "final" : "unsent";
-            resolve({ kind, text: error.message || error.name, status: isInvalid ? 400 : 0 });
+            const text = error.message || error.name;
+            resolve({ kind, text, status: isInvalid ? 400 : 0, code: "outcome_unknown" });
           },
         },
       );
     });
   }
+}
+
+/** The path stays as it is. A URL would resolve a name such as `..`. */
+export function target(url: string, path: string): { origin: string; path: string } {
+  const { origin, pathname } = new URL(url);
+  return { origin, path: pathname.replace(/\/$/, "") + path };
 }
 
 export function withParameters(path: string, parameters: Parameters): string {
@@ -132,9 +137,11 @@ export function outcomeOf(status: number, text: string): Outcome {
   const { error, code } = (body ?? {}) as { error?: unknown; code?: string };
   const isTemporary = [408, 429, 503].includes(status);
   if (typeof error !== "string") {
-    // A proxy has answered. It may have passed the request on before.
-    const kind = status >= 300 && status < 500 && !isTemporary ? "final" : "unknown";
-    return { kind, text: `status ${status} without an answer of a node`, status };
+    // A proxy has answered. It may have passed the request on, and knows no other attempt.
+    const isFinal = status >= 300 && status < 500 && !isTemporary;
+    const kind = [502, 504].includes(status) ? "died" : isFinal ? "final" : "unknown";
+    const text = `status ${status} without an answer of a node`;
+    return { kind, text, status, code: "outcome_unknown" };
   }
   const kind = isTemporary ? "unsent" : status === 504 ? "unknown" : "final";
   return { kind, text: error, status, code };

@@ -1,11 +1,10 @@
 import { setTimeout as sleep } from "node:timers/promises";
 
 import { type EventSourceMessage, createParser } from "eventsource-parser";
-import { request } from "undici";
 
 import { PAUSE_MAX_MS } from "./calls.js";
 import { Rejected } from "./errors.js";
-import { type Nodes, type Parameters, outcomeOf, withParameters } from "./nodes.js";
+import { type Nodes, type Parameters, outcomeOf, target, withParameters } from "./nodes.js";
 import { type Lagged, decode } from "./values.js";
 
 /** After this time, a silent node counts as failed. A node sends something every 2 s. */
@@ -30,8 +29,9 @@ export async function* follow<T>(
     nodes.checkIsOpen();
     let reason = "the stream has ended";
     try {
-      const response = await request(urls[turn % urls.length] + withParameters(path, parameters), {
-        dispatcher: nodes.agent,
+      const response = await nodes.agent.request({
+        ...target(urls[turn % urls.length] as string, withParameters(path, parameters)),
+        method: "GET",
         headers,
         signal,
         headersTimeout: SILENCE_MAX_MS,
@@ -56,7 +56,7 @@ export async function* follow<T>(
         }
         // A node that cannot serve may still begin the stream.
         if (++count > 1) failures = 0;
-        if (data.trim() !== "") yield { type: "data", body: decode(data) as T };
+        if (data.trim() !== "") yield itemOf<T>(data);
       }
     } catch (error) {
       if (error instanceof Rejected) throw error;
@@ -67,6 +67,14 @@ export async function* follow<T>(
       process.emitWarning(`a watch keeps changing its node: ${JSON.stringify(reason)}`);
     }
     if (failures >= urls.length) await sleep(PAUSE_MAX_MS, null, { signal }).catch(() => null);
+  }
+}
+
+function itemOf<T>(json: string): { type: "data"; body: T } | Lagged {
+  try {
+    return { type: "data", body: decode(json) as T };
+  } catch (error) {
+    return { type: "lagged", reason: `an event cannot be decoded: ${String(error)}` };
   }
 }
 

@@ -42,9 +42,21 @@ export function decode(json: string): unknown {
   const exact = (digits: string): Integer =>
     isInteger(digits) && !Number.isSafeInteger(Number(digits)) ? BigInt(digits) : Number(digits);
   // The built-in parser is faster, and exact up to 15 digits.
-  return /\d{16}/.test(json) ? parse(json, null, exact) : JSON.parse(json);
+  if (!/\d{16}/.test(json)) return JSON.parse(json);
+  return parse(json, null, { parseNumber: exact, onDuplicateKey: ({ newValue }) => newValue });
 }
 
 export function encode(value: unknown): string {
-  return stringify(value) ?? "null";
+  return stringify(value, (_, part) => withoutLoss(part)) ?? "null";
+}
+
+function withoutLoss(value: unknown): unknown {
+  if (value instanceof Map || value instanceof Set) {
+    throw new TypeError("JSON has no Map or Set: pass an object or an array");
+  }
+  if (typeof value !== "number") return value;
+  if (!Number.isFinite(value)) throw new TypeError(`JSON has no ${value}`);
+  // The shortest digits of such a number are another integer. Larger ones get an exponent.
+  const magnitude = Math.abs(value);
+  return magnitude > Number.MAX_SAFE_INTEGER && magnitude < 1e21 ? BigInt(value) : value;
 }

@@ -102,7 +102,8 @@ class Client:
             yield held
             held.check()
         finally:
-            with suppress(LockLost):
+            # After `close`, the session expires by itself.
+            with suppress(LockLost, RuntimeError):
                 self._run(holding.__aexit__(None, None, None))
 
     def _run(self, call: Coroutine[Any, Any, T]) -> T:

@@ -7,6 +7,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import Enum, auto
 from typing import Any
+from urllib.parse import quote
 
 import httpx
 
@@ -196,6 +197,11 @@ class Call:
         return "; ".join(f"{url}: {reason}" for url, reason in self.reasons.items())
 
 
+def segment(name: str) -> str:
+    """A name as one part of a path. httpx would resolve `.` and `..`."""
+    return quote(name, safe="").replace(".", "%2E")
+
+
 def outcome_of(response: httpx.Response) -> Any:
     """The JSON of a successful answer, or a `Failure`."""
     status = response.status_code
@@ -206,8 +212,9 @@ def outcome_of(response: httpx.Response) -> Any:
     if status == 200 and body is not None:
         return body
     if not isinstance(body, dict) or "error" not in body:
-        # A proxy has answered. It may have passed the request on before.
+        # A proxy has answered. It may have passed the request on, and knows no other attempt.
         kind = Kind.FINAL if 300 <= status < 500 and status not in (408, 429) else Kind.UNKNOWN
-        return Failure(kind, f"status {status} without an answer of a node", status)
+        text = f"status {status} without an answer of a node"
+        return Failure(Kind.DIED if status in (502, 504) else kind, text, status, "outcome_unknown")
     kinds = {408: Kind.UNSENT, 429: Kind.UNSENT, 503: Kind.UNSENT, 504: Kind.UNKNOWN}
     return Failure(kinds.get(status, Kind.FINAL), str(body["error"]), status, body.get("code"))

@@ -3,16 +3,16 @@
 import asyncio
 import base64
 import json
+import re
 import uuid
 from collections.abc import AsyncGenerator, AsyncIterator, Mapping, Sequence
 from contextlib import aclosing, asynccontextmanager
 from pathlib import Path
 from typing import Any, Self
-from urllib.parse import quote
 
 import httpx
 
-from .calls import Nodes, Request
+from .calls import Nodes, Request, segment
 from .credentials import tls_context
 from .lock import HeldLock, LockSession
 from .streams import follow
@@ -46,8 +46,12 @@ class AsyncClient:
             timeout: The seconds for one call, with all its attempts.
         """
         urls = urls.replace(",", " ").split() if isinstance(urls, str) else list(urls)
-        if not urls or not all(url.startswith(("http://", "https://")) for url in urls):
-            raise ValueError("give the HTTP address of each node, such as https://h1:8400")
+        # Errors name the addresses and invalid headers, so neither may get far with a password.
+        if not urls or not all(re.fullmatch(r"https?://[^@\s]+", url) for url in urls):
+            raise ValueError("give each node as an address like https://h1:8400, without a user")
+        token = token and token.strip()
+        if token and not re.fullmatch(r"[ -~]+", token):
+            raise ValueError("the token must be one line of ASCII")
         http = httpx.AsyncClient(
             verify=tls_context(credential, ca),
             headers={"Authorization": f"Bearer {token}"} if token else {},
@@ -152,7 +156,7 @@ class AsyncCounter:
 
     def __init__(self, client: AsyncClient, name: str) -> None:
         self._client = client
-        self._path = f"/v1/counters/{quote(name, safe='')}"
+        self._path = f"/v1/counters/{segment(name)}"
 
     async def incr(self, by: int = 1, *, key: str | None = None) -> int:
         """Returns the new value."""
@@ -182,7 +186,7 @@ class AsyncChat:
 
     def __init__(self, client: AsyncClient, room: str) -> None:
         self._client = client
-        self._path = f"/v1/rooms/{quote(room, safe='')}/messages"
+        self._path = f"/v1/rooms/{segment(room)}/messages"
 
     async def say(self, text: str, *, name: str | None = None, key: str | None = None) -> int:
         """Returns the number of the message. `name` is the author, for a client without one."""

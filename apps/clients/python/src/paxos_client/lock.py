@@ -9,9 +9,8 @@ import uuid
 from collections.abc import AsyncIterator, Callable
 from contextlib import aclosing, asynccontextmanager, suppress
 from typing import Any
-from urllib.parse import quote
 
-from .calls import PATIENCE, Nodes, Request
+from .calls import PATIENCE, Nodes, Request, segment
 from .errors import LockBusy, LockLost, OutcomeUnknown, PaxosError, Rejected, Unavailable
 from .streams import follow
 
@@ -21,6 +20,9 @@ RENEW_AFTER = 0.2
 LOST_AFTER = 0.7
 """The part of the ttl after which a lock counts as lost. The rest is the time of the holder to
 stop, and covers a drift of the clocks."""
+
+ANSWER_TIME = 3.0
+"""The seconds that a request gets even at the end of a wait."""
 
 
 class Moment:
@@ -75,8 +77,11 @@ class LockSession:
         self.ttl = ttl
         self.mode = "shared" if shared else "exclusive"
         self.timeout = timeout
-        self.path = f"/v1/locks/{quote(name, safe='')}"
+        self.path = f"/v1/locks/{segment(name)}"
         self.id: int | None = None
+        self.key: str | None = None
+        """The key of a request that may have opened a session, until its answer arrives."""
+        self.has_ended = False
 
     @asynccontextmanager
     async def hold(
@@ -89,6 +94,7 @@ class LockSession:
             try:
                 yield held
             finally:
+                self.has_ended = True
                 renewing.cancel()
             held.check()
         finally:
@@ -103,7 +109,8 @@ class LockSession:
                 began = Moment()
                 reason = "another client holds it"
                 try:
-                    token = await self.ask()
+                    left = max(deadline - time.monotonic(), ANSWER_TIME)
+                    token = await self.ask(min(left, self.timeout))
                 except (Unavailable, OutcomeUnknown) as error:
                     token, reason = None, str(error)
                 if token is not None:
@@ -123,22 +130,29 @@ class LockSession:
             if watching:
                 watching.cancel()
 
-    async def ask(self) -> int | None:
+    async def ask(self, timeout: float) -> int | None:
         """Joins the queue, or renews the place in it. Returns the token once there is one."""
         body: dict[str, Any] = {"wait": True, "mode": self.mode}
         body |= {"ttl": self.ttl} if self.id is None else {"session": self.id}
-        key = str(uuid.uuid4()) if self.id is None else None
-        request = Request("POST", self.path, body=json.dumps(body).encode(), key=key)
+        is_first = self.id is None and self.key is None
+        if is_first:
+            self.key = str(uuid.uuid4())
+        request = Request(
+            "POST", self.path, body=json.dumps(body).encode(), key=self.key, is_key_new=is_first
+        )
         began = Moment()
         try:
-            answer = await self.nodes.call(request, self.timeout, self.patience())
+            answer = await self.nodes.call(request, timeout, self.patience())
+        except Unavailable:
+            self.key = None
+            raise
         except Rejected as error:
+            self.id = self.key = None
             # A session can expire during an outage, even before its first answer arrives.
-            if error.status != 409 or (self.id is None and began.age() < self.ttl * LOST_AFTER):
+            if error.status != 409 or (is_first and began.age() < self.ttl * LOST_AFTER):
                 raise
-            self.id = None
             return None
-        self.id = answer["session"]
+        self.id, self.key = answer["session"], None
         token: int | None = answer["token"]
         return token
 
@@ -161,17 +175,22 @@ class LockSession:
                 if answer["token"] != held.token or held.lost:
                     break
                 held._renewed = began
-        except PaxosError:
+        except (PaxosError, RuntimeError):
+            # The second one means that the client is closed.
             pass
-        held._lost.set()
-        on_loss()
+        finally:
+            if not self.has_ended:
+                held._lost.set()
+                on_loss()
 
     async def close(self) -> None:
         """If this fails, the session expires."""
-        if self.id is not None:
-            with suppress(PaxosError):
+        with suppress(PaxosError, RuntimeError):
+            if self.key is not None:
+                await self.ask(ANSWER_TIME)
+            if self.id is not None:
                 request = Request("DELETE", f"/v1/sessions/{self.id}")
-                await self.nodes.call(request, min(self.timeout, self.ttl), self.patience())
+                await self.nodes.call(request, ANSWER_TIME, self.patience())
 
     def patience(self) -> float:
         return min(PATIENCE, self.ttl / 10)
