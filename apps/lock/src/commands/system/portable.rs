@@ -49,9 +49,13 @@ fn list() -> io::Result<Vec<ProcessInfo>> {
         .args(["pid=", "ppid=", "pgid=", "stat=", "comm="].map(|column| ["-o", column]).concat());
     // In a group of its own, Ctrl-Z does not stop it while this process waits for it.
     let ps = ps.process_group(0).stdin(Stdio::null()).stdout(Stdio::piped()).spawn()?;
-    let own = ps.id();
     let text = String::from_utf8_lossy(&ps.wait_with_output()?.stdout).into_owned();
-    Ok(text.lines().filter_map(parse).filter(|process| process.id as u32 != own).collect())
+    Ok(text.lines().filter_map(parse).filter(|process| !is_listing(process)).collect())
+}
+
+/// `lock run` and its guard both run `ps`. Neither may take that of the other for part of the job.
+fn is_listing(process: &ProcessInfo) -> bool {
+    process.id == process.group && process.name.rsplit('/').next() == Some("ps")
 }
 
 fn parse(line: &str) -> Option<ProcessInfo> {
@@ -73,6 +77,12 @@ fn session_of(id: i32) -> i32 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_ps_in_a_group_of_its_own_is_left_out() {
+        let lines = ["7 1 7 R ps", "7 1 7 R /bin/ps", "7 1 5 R ps", "7 1 7 R maps"];
+        assert_eq!(lines.map(|line| is_listing(&parse(line).unwrap())), [true, true, false, false]);
+    }
 
     #[test]
     fn names_may_contain_spaces() {
