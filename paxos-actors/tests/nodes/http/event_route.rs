@@ -134,7 +134,7 @@ async fn a_compact_event_is_json_only_with_its_type() {
     let events = served.events("after=0", "", 3).await;
     assert_eq!(events[0]["event"], json!({ "number": u64::MAX - 1 }));
     assert!(events[1]["bytes"].as_str().unwrap().starts_with("AQZudW1i"), "{}", events[1]);
-    assert!(events[2]["error"].as_str().unwrap().contains("an event"), "{}", events[2]);
+    assert!(events[2]["error"].as_str().unwrap().contains("be decoded"), "{}", events[2]);
     served.node.stop().await;
 }
 
