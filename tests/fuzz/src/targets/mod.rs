@@ -233,10 +233,11 @@ pub fn old_state(input: &[u8]) -> bool {
     for_service(input, [convert::<Counters>, convert::<LockService>, convert::<Chat>])
 }
 
-/// A cluster without nodes is refused after the conversion, and before any file is written.
+/// The folder of the cluster cannot be created. That error follows the conversion.
 fn convert<S: StateMachine>(state: &[u8]) -> bool {
     let state = VersionEnvelope::new(FrameworkVersion::V0, state).join();
-    matches!(init_from::<S>(&InitOptions::default(), &state), Err(InitError::Addresses(_)))
+    let options = InitOptions::new("/dev/null/cluster", vec!["localhost:1".to_owned()]);
+    matches!(init_from::<S>(&options, &state), Err(InitError::Disk(_)))
 }
 
 /// Passes the input after its first byte, which selects the service, to the target of that service.
