@@ -63,12 +63,13 @@ const CALLERS: [(Way, &str); 16] = [
 ];
 
 /// Each request with its body, and the field of the answer that has the identity.
-const PATHS: [(&str, &str, Option<&str>, OpenTo); 15] = [
+const PATHS: [(&str, &str, Option<&str>, OpenTo); 16] = [
     ("POST /v1/command", r#""Post""#, Some("reply"), Members),
     ("POST /v1/query", "null", Some("answer"), Members),
     ("POST /v1/query?read=lease", "null", Some("answer"), Members),
     ("POST /v1/query?read=stale", "null", Some("answer"), Members),
     ("GET /news", "", None, Members),
+    ("GET /v1/events?topic=news", "", None, Members),
     ("GET /me", "", Some("identity"), Identified),
     ("GET /v1/openapi.json", "", None, Identified),
     ("GET /", "", None, Operators),
@@ -197,6 +198,7 @@ fn the_table_has_every_path_of_the_server() {
     let source: String = files.map(Result::unwrap).collect();
     let code = source.lines().filter(|line| !line.trim_start().starts_with("//"));
     let code: String = code.flat_map(str::split_whitespace).collect();
+    let code = code.replace("event_route::PATH", "/v1/events");
     assert!(!code.contains(".service("), "this test finds only calls of `route`");
     // The variable `path` is a route of the service.
     let routes =
@@ -282,7 +284,8 @@ async fn try_path(
         403
     };
     let mut answer = nodes.http(node, sender, request, body).await;
-    if request == "GET /news" && (status, answer.status) == (403, 200) {
+    let is_watch = request.ends_with("news");
+    if is_watch && (status, answer.status) == (403, 200) {
         if node == WITNESS {
             // It has no events, and cannot check a watch before its stream begins.
             return assert!(answer.json()["error"].is_string(), "{case}");
