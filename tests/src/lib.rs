@@ -12,5 +12,8 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 pub use repetitions::{repetitions, short_or_full};
 
+/// Whether the tests may use `/proc`, `LD_PRELOAD` and the tools of Linux.
+pub const USES_LINUX: bool = cfg!(all(target_os = "linux", not(feature = "portable")));
+
 /// The earlier path of that crate.
 pub use paxos_virtual as virtual_time;

@@ -13,14 +13,14 @@ use crate::pacing::CompactionPace;
 const SYNC_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Lets other threads run first.
-#[cfg(target_os = "linux")]
+#[cfg(all(target_os = "linux", not(feature = "portable")))]
 pub(crate) fn lower_priority() {
     // Only on Linux does this apply to one thread. An error does no harm.
     rustix::process::nice(5).ok();
 }
 
 /// Other systems would lower the priority of the whole process.
-#[cfg(not(target_os = "linux"))]
+#[cfg(any(not(target_os = "linux"), feature = "portable"))]
 pub(crate) fn lower_priority() {}
 
 /// Runs a write, and meanwhile syncs the newest tables in small parts. fjall syncs a table only at

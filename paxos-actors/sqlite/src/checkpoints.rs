@@ -280,6 +280,8 @@ mod tests {
             let copier = checkpointer.shared.connection.lock();
             let found = copier.raw.query_row("PRAGMA synchronous", [], |row| row.get::<_, u8>(0));
             assert_eq!(found.unwrap(), level);
+            let flushes_drive = copier.raw.query_row("PRAGMA fullfsync", [], |row| row.get(0));
+            assert_eq!(flushes_drive, Ok(true));
             // A real sync needs the file.
             std::fs::remove_file(log_of(&file)).unwrap();
             assert_eq!(checkpointer.sync().is_err(), syncs == SyncMode::Durable);

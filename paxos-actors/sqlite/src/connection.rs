@@ -96,6 +96,8 @@ impl GuardedConnection {
         ffi::initialize()?;
         let flags = OpenFlags::default().difference(OpenFlags::SQLITE_OPEN_URI);
         let raw = Connection::open_with_flags_and_vfs(file, flags, ffi::VFS).map_err(failed)?;
+        // On macOS, a plain `fsync` leaves the data in the cache of the drive.
+        raw.execute_batch("PRAGMA fullfsync = ON").map_err(failed)?;
         let guard = SharedGuard::default();
         let payer = guard.clone();
         let mut connection = GuardedConnection {

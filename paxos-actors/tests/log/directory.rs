@@ -3,12 +3,12 @@
 use std::fs;
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::Path;
+use std::process::Command;
 
 use paxos_actors::log::{
     Directory, DirectoryLock, Disk, DiskError, LockError, Log, LogOptions, OpenError, format,
 };
 use paxos_core::Recovered;
-use rustix::fs::{CWD, FileType, Mode, mknodat};
 
 use crate::support::*;
 
@@ -157,7 +157,7 @@ fn special_files_in_the_directory_are_refused() {
     assert_eq!(fs::read(&secret).unwrap(), b"of another program");
     fs::remove_file(&name).unwrap();
     // Opening a named pipe would block until there is a writer.
-    mknodat(CWD, &name, FileType::Fifo, Mode::RUSR | Mode::WUSR, 0).unwrap();
+    assert!(Command::new("mkfifo").arg(&name).status().unwrap().success());
     refused(disk.read("x").map(drop));
 }
 

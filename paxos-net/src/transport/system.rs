@@ -3,7 +3,7 @@
 use std::net::UdpSocket;
 
 /// The MTU of the route of a connected socket.
-#[cfg(target_os = "linux")]
+#[cfg(all(target_os = "linux", not(feature = "portable")))]
 pub(super) fn route_mtu(socket: &UdpSocket) -> Option<u32> {
     if socket.peer_addr().ok()?.is_ipv4() {
         rustix::net::sockopt::ip_mtu(socket).ok()
@@ -12,12 +12,12 @@ pub(super) fn route_mtu(socket: &UdpSocket) -> Option<u32> {
     }
 }
 
-#[cfg(not(target_os = "linux"))]
+#[cfg(any(not(target_os = "linux"), feature = "portable"))]
 pub(super) fn route_mtu(_: &UdpSocket) -> Option<u32> {
     None
 }
 
-#[cfg(all(test, target_os = "linux"))]
+#[cfg(all(test, target_os = "linux", not(feature = "portable")))]
 mod tests {
     use crate::transport::network::{Sockets, Udp};
 

@@ -124,6 +124,7 @@ fn run_cargo(targets: &[&str]) -> Vec<Message> {
     cargo
         .args(["build", "--quiet", "--message-format=json-render-diagnostics"])
         .args(["--workspace", "--profile", profile])
+        .args(cfg!(feature = "portable").then_some("--features=portable"))
         .args(targets)
         .arg("--target-dir")
         .arg(target_dir)

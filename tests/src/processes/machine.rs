@@ -7,6 +7,8 @@ use std::sync::OnceLock;
 
 use tempfile::TempDir;
 
+use crate::USES_LINUX;
+
 const SOURCE: &str = include_str!("machine.c");
 
 /// What is wrong with the machine. The default is a correct machine.
@@ -32,9 +34,12 @@ impl Machine {
     /// Lets a command run on this machine.
     ///
     /// # Panics
-    /// If the C compiler fails.
+    /// If the C compiler fails, or on another system than Linux.
     pub fn apply(self, command: &mut Command) {
         if self != Machine::default() {
+            if !USES_LINUX {
+                panic!("this test needs LD_PRELOAD, so other systems must ignore it");
+            }
             command
                 .env("LD_PRELOAD", library())
                 .env("TEST_CLOCK_OFFSET_S", self.clock_offset_s.to_string())

@@ -10,6 +10,7 @@ use std::thread;
 use parking_lot::Mutex;
 use rustix::process::{Pid, Signal, kill_process};
 
+use crate::USES_LINUX;
 use crate::processes::CommandOutput;
 use crate::processes::binary::{COUNTER, app};
 use crate::processes::wait::{TIMEOUT, until};
@@ -181,11 +182,15 @@ impl Process {
         self.child.wait().expect("a child can be waited for");
     }
 
-    /// The peak of the resident memory in bytes.
+    /// The peak of the resident memory in bytes. Other systems than Linux give the present value.
     ///
     /// # Panics
-    /// If `/proc` does not contain it.
+    /// If the system does not report it.
     pub fn memory_peak(&self) -> u64 {
+        if !USES_LINUX {
+            let kib: u64 = column_of_ps(self.id(), "rss=").parse().expect("the process runs");
+            return kib * 1024;
+        }
         let path = format!("/proc/{}/status", self.id());
         let text = std::fs::read_to_string(path).expect("a running process has a status");
         let line = text.lines().find_map(|line| line.strip_prefix("VmHWM:"));
@@ -206,10 +211,19 @@ impl Drop for Process {
 
 /// Whether the process with this id is running. A zombie process is not.
 pub fn is_running(id: u32) -> bool {
+    if !USES_LINUX {
+        return column_of_ps(id, "stat=").chars().next().is_some_and(|state| state != 'Z');
+    }
     let Ok(text) = std::fs::read_to_string(format!("/proc/{id}/stat")) else { return false };
     // The state follows the name, which is in parentheses and may contain any character.
     let state = text.rsplit_once(") ").and_then(|(_, rest)| rest.chars().next());
     state.is_some_and(|state| state != 'Z' && state != 'X')
+}
+
+/// The text is empty if no process has this id.
+fn column_of_ps(id: u32, column: &str) -> String {
+    let output = Command::new("ps").args(["-o", column, "-p", &id.to_string()]).output();
+    String::from_utf8_lossy(&output.expect("ps can be run").stdout).trim().to_owned()
 }
 
 fn pid(id: u32) -> Pid {

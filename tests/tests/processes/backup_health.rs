@@ -51,6 +51,7 @@ fn a_dead_backup_stays_a_warning_beside_its_copy_and_after_restarts_until_it_is_
 }
 
 #[test]
+#[cfg_attr(any(not(target_os = "linux"), feature = "portable"), ignore = "needs LD_PRELOAD")]
 fn wrong_clocks_are_findings_and_cost_no_base() {
     let ahead = Machine { clock_offset_s: 30 * 86_400, ..Machine::default() };
     let mut cluster = Cluster::started();

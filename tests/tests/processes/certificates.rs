@@ -59,6 +59,7 @@ fn users_have_certificates_with_their_names() {
 }
 
 #[test]
+#[cfg_attr(any(not(target_os = "linux"), feature = "portable"), ignore = "needs LD_PRELOAD")]
 fn a_cluster_continues_after_all_certificates_have_expired() {
     // Certificates are valid for 825 days.
     let clock_offset_s = -826 * 24 * 3600;

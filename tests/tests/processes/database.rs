@@ -75,6 +75,9 @@ async fn spawn(cluster: &Cluster, faults: DatabaseFaults) -> NodeHandle {
 
 /// Whether a process may use transparent huge pages; `None` if the system does not report it.
 pub fn allows_huge_pages(process: u32) -> Option<bool> {
+    if !paxos_tests::USES_LINUX {
+        return None;
+    }
     let status = fs::read_to_string(format!("/proc/{process}/status")).ok()?;
     status.lines().find_map(|line| Some(line.strip_prefix("THP_enabled:")?.trim() == "1"))
 }

@@ -67,6 +67,7 @@ fn doctor_names_frequent_elections_and_different_settings() {
 }
 
 #[test]
+#[cfg_attr(any(not(target_os = "linux"), feature = "portable"), ignore = "needs LD_PRELOAD")]
 fn doctor_names_wrong_clocks_slow_disks_and_old_certificates() {
     let mut cluster = Cluster::init();
     cluster.age_certificate(1);

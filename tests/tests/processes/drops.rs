@@ -304,6 +304,7 @@ fn a_later_base_replaces_a_verdict_in_a_gap_of_a_backup() {
 }
 
 #[test]
+#[cfg_attr(any(not(target_os = "linux"), feature = "portable"), ignore = "needs LD_PRELOAD")]
 fn the_status_shows_a_replica_that_has_no_space_for_a_verdict() {
     let mut nodes = FailingCluster::create("memory", &["init"]);
     nodes.cluster.set_machine(1, Machine { can_fill: true, ..Machine::default() });

@@ -43,6 +43,7 @@ fn status_asks_a_member_that_the_cluster_file_lacks() {
 }
 
 #[test]
+#[cfg_attr(any(not(target_os = "linux"), feature = "portable"), ignore = "needs LD_PRELOAD")]
 fn disk17_a_hung_disk_fails_every_check_but_asks_for_no_restart() {
     let mut cluster = Cluster::with_http("counter", &["init"]);
     (1..=3)
@@ -70,6 +71,7 @@ fn disk17_a_hung_disk_fails_every_check_but_asks_for_no_restart() {
 }
 
 #[test]
+#[cfg_attr(any(not(target_os = "linux"), feature = "portable"), ignore = "needs LD_PRELOAD")]
 fn a_sync_that_hangs_only_in_the_database_or_in_a_snapshot_is_found() {
     let mut cluster = Cluster::with_http("sql", &["init"]);
     let hung = [(2, "/data/database/"), (3, "/data/snapshots/")];

@@ -46,6 +46,7 @@ fn answers(address: &str) -> bool {
 }
 
 #[test]
+#[cfg_attr(any(not(target_os = "linux"), feature = "portable"), ignore = "needs LD_PRELOAD")]
 fn a_node_with_too_few_threads_names_that_cause_and_does_not_run_in_part() {
     for app in repetitions(["sql", "counter", "disk_kv"]) {
         let mut cluster = Cluster::with_http(app, &["init"]);

@@ -80,6 +80,7 @@ fn an_admin_takes_a_lock_from_its_holder() {
 }
 
 #[test]
+#[cfg_attr(any(not(target_os = "linux"), feature = "portable"), ignore = "needs LD_PRELOAD")]
 fn a_command_runs_once_per_period_on_all_hosts() {
     let mut cluster = Cluster::started_app(LOCK);
     let once = |cluster: &Cluster, machine: Machine| {

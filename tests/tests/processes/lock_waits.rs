@@ -70,6 +70,7 @@ fn a_waiter_that_ends_or_cannot_print_its_token_leaves_no_session() {
 }
 
 #[test]
+#[cfg_attr(any(not(target_os = "linux"), feature = "portable"), ignore = "needs LD_PRELOAD")]
 fn calls_that_are_a_little_early_each_day_all_run() {
     const DAY_S: i64 = 24 * 3600;
     let cluster = Cluster::started_app(LOCK);

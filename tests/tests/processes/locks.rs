@@ -130,10 +130,10 @@ fn run_passes_the_token_and_returns_the_exit_code() {
     missing.env("PAXOS_CLUSTER", cluster.file());
     let output = Process::start(missing).wait();
     output.assert_error(127, &["there-is-no-such-command"]);
-    // The parent process may ignore SIGCHLD.
-    let mut ignoring = Command::new("env");
+    // The parent process may ignore SIGCHLD. Unlike dash, bash passes that on.
+    let mut ignoring = Command::new("bash");
     ignoring
-        .arg("--ignore-signal=CHLD")
+        .args(["-c", r#"trap '' CHLD; exec "$0" "$@""#])
         .arg(app(LOCK))
         .args(["run", "x", "--", "sh", "-c", "exit 4"]);
     ignoring.env("PAXOS_CLUSTER", cluster.file());
@@ -143,6 +143,7 @@ fn run_passes_the_token_and_returns_the_exit_code() {
 }
 
 #[test]
+#[cfg_attr(any(not(target_os = "linux"), feature = "portable"), ignore = "needs /proc/self/exe")]
 fn run_works_if_its_own_program_file_was_deleted() {
     let cluster = Cluster::for_clients(LOCK);
     let copy = cluster.folder().join("copy");

@@ -157,7 +157,7 @@ fn a_pipe_is_read_like_a_file() {
     let dump = folder.path().join("dump.sql");
     fs::write(&dump, format!("BEGIN TRANSACTION; {ORDERS} COMMIT;")).unwrap();
     assert_has_orders(&restore(piped, &dump));
-    let archive = r#"<(tar -c -C "$1" dump.sql)"#;
+    let archive = r#"<(tar -cf - -C "$1" dump.sql)"#;
     restore(archive, folder.path()).assert_error(74, &["/dev/fd/", "has no files of a backup"]);
 
     // The dump of a file that does not exist.

@@ -14,6 +14,7 @@ const SYNC_MS: u64 = 5200;
 const REQUESTS_MAX: u64 = 20;
 
 #[test]
+#[cfg_attr(any(not(target_os = "linux"), feature = "portable"), ignore = "needs LD_PRELOAD")]
 fn the_time_limit_of_http_requests_grows_beyond_a_slow_sync() {
     let mut cluster = Cluster::with_http("counter", &["init"]);
     for node in 1..=3 {

@@ -103,9 +103,13 @@ pub async fn while_read(work: impl Future<Output = anyhow::Result<Exit>>) -> any
 async fn stdout_closed() {
     let wait = || {
         let stdout = io::stdout();
-        // Without requested events, only an error or the end of the connection is reported.
-        let mut polled = [PollFd::new(&stdout, PollFlags::empty())];
+        // Linux always reports an error or the end of the connection, but macOS only on request.
+        let mut polled = [PollFd::new(&stdout, PollFlags::HUP)];
         while poll(&mut polled, None).is_err_and(|error| error == Errno::INTR) {}
+        // On macOS, `poll` also returns for a device that it cannot watch, such as /dev/null.
+        while !polled[0].revents().intersects(PollFlags::HUP | PollFlags::ERR) {
+            thread::park();
+        }
     };
     watch_on_thread("stdout", thread::Builder::new, wait).await;
 }

@@ -76,12 +76,32 @@ pub(super) fn prepare_process<S: StateMachine>() {
     if S::default().external_state().is_some() {
         system::disable_huge_pages();
     }
-    // The usual soft limit of 1,024 files allows few HTTP connections.
+    // The usual soft limit of 256 or 1,024 files allows few HTTP connections.
     let files = getrlimit(Resource::Nofile);
-    setrlimit(Resource::Nofile, Rlimit { current: files.maximum, ..files }).ok();
+    setrlimit(Resource::Nofile, Rlimit { current: highest_file_limit(files), ..files }).ok();
+}
+
+/// macOS has no hard limit by default, but setrlimit(2) may refuse more than its `OPEN_MAX`.
+fn highest_file_limit(files: Rlimit) -> Option<u64> {
+    const OPEN_MAX: u64 = 10_240;
+    files.maximum.or(files.current.map(|current| current.max(OPEN_MAX)))
 }
 
 /// Stops a node in order. Returns false if that takes too long.
 pub(super) async fn stop_in_time(node: &NodeHandle) -> bool {
     timeout(SHUTDOWN_TIMEOUT, node.stop()).await.is_ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_limit_of_files_rises_to_a_number_that_the_system_accepts() {
+        let highest = |current, maximum| highest_file_limit(Rlimit { current, maximum });
+        assert_eq!(highest(Some(1024), Some(524_288)), Some(524_288));
+        assert_eq!(highest(Some(256), None), Some(10_240));
+        assert_eq!(highest(Some(65_536), None), Some(65_536));
+        assert_eq!(highest(None, None), None);
+    }
 }

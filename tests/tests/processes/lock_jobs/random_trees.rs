@@ -34,6 +34,7 @@ flock -n 9 || echo token $PAXOS_LOCK_TOKEN >> overlaps";
 const IDLE: &str = "flock -s alive true";
 
 #[test]
+#[cfg_attr(any(not(target_os = "linux"), feature = "portable"), ignore = "needs flock, setsid")]
 fn two_jobs_never_run_at_once() {
     run_seeds(0..short_or_full(2, 4));
 }

@@ -23,9 +23,9 @@ trap 'trap \"\" TERM; echo > told; sleep 2; echo > saved; exit' TERM
 echo > begun; wait";
 
 #[test]
+#[cfg_attr(any(not(target_os = "linux"), feature = "portable"), ignore = "needs flock, setsid")]
 fn each_process_of_a_job_gets_its_signals() {
-    let cluster = Cluster::for_clients(LOCK);
-    let scenarios: [(_, fn(&Site)); 13] = [
+    run_scenarios([
         ("term", sigterm_reaches_a_step_in_another_session),
         ("end", a_remaining_process_gets_its_grace_period),
         ("cut", after_a_loss_the_grace_period_outlasts_the_shell),
@@ -34,12 +34,22 @@ fn each_process_of_a_job_gets_its_signals() {
         ("orphans", sigterm_reaches_steps_whose_parents_end_at_that_moment),
         ("at-once", on_lost_kill_does_not_wait_for_the_ttl),
         ("server", the_signals_of_a_server_reach_only_the_command),
+        ("others", processes_outside_the_job_continue),
+    ]);
+}
+
+#[test]
+fn a_job_without_further_processes_starts_and_ends() {
+    run_scenarios([
         ("pipe", a_closed_pipe_ends_a_command),
         ("standby", the_signals_of_a_server_do_not_end_a_wait),
-        ("others", processes_outside_the_job_continue),
         ("interpreter", a_missing_interpreter_does_not_use_up_the_period),
         ("exec", a_command_that_fails_to_start_counts_as_killed),
-    ];
+    ]);
+}
+
+fn run_scenarios<const N: usize>(scenarios: [(&str, fn(&Site)); N]) {
+    let cluster = Cluster::for_clients(LOCK);
     let scenarios = scenarios.map(|(name, run)| -> Scenario<'_> { (name.into(), Box::new(run)) });
     assert_eq!(failures(&cluster, scenarios.into_iter()), [""; 0]);
 }
