@@ -102,7 +102,7 @@ impl Sockets for Udp {
             // The default depends on the host. A system that refuses this serves only IPv6.
             socket.set_only_v6(false).ok();
         }
-        socket.bind(&address.into())?;
+        system::bind(&socket, address)?;
         // Linux reduces a size above its limit. Other systems refuse it, and keep their default.
         socket.set_recv_buffer_size(bytes).ok();
         socket.set_send_buffer_size(bytes).ok();

@@ -224,10 +224,12 @@ fn a_missing_interpreter_does_not_use_up_the_period(site: &Site) {
         write_program(site, "nightly", line);
         once("./nightly").assert_error(127, &["./nightly", interpreter]);
     }
-    // Only the attempt shows that this interpreter cannot start.
-    write_program(site, "interpreter", "#!/not/installed\n");
     write_program(site, "nightly", "#!./interpreter\n");
-    once("./nightly").assert_error(127, &["./nightly", "an interpreter is missing"]);
+    // Only the attempt shows that this interpreter cannot start. macOS refuses any script as one.
+    if cfg!(target_os = "linux") {
+        write_program(site, "interpreter", "#!/not/installed\n");
+        once("./nightly").assert_error(127, &["./nightly", "an interpreter is missing"]);
+    }
     // No shell gets a damaged program, or a script that needs one.
     write_program(site, "interpreter", "\x7fELF damaged\n");
     for program in ["./interpreter", "./nightly"] {
@@ -247,9 +249,11 @@ fn a_command_that_fails_to_start_counts_as_killed(site: &Site) {
     // Only the attempt shows that the interpreter cannot start.
     write_program(site, "interpreter", "#!/not/installed\n");
     write_program(site, "nightly", "#!./interpreter\n");
-    once().assert_error(127, &["./nightly"]);
+    // macOS refuses any script as an interpreter.
+    let code = if cfg!(target_os = "linux") { 127 } else { 126 };
+    once().assert_error(code, &["./nightly"]);
     // A command that has started can end with the same code.
-    write_program(site, "nightly", "#!/usr/bin/env sh\necho ran; exit 127\n");
+    write_program(site, "nightly", &format!("#!/usr/bin/env sh\necho ran; exit {code}\n"));
     assert_eq!(once().stdout, "ran\n");
     assert_eq!(once().assert_ok(), "");
 }

@@ -45,8 +45,9 @@ pub fn this_program() -> io::Result<PathBuf> {
 
 fn list() -> io::Result<Vec<ProcessInfo>> {
     let mut ps = Command::new("ps");
-    ps.arg("-A")
-        .args(["pid=", "ppid=", "pgid=", "stat=", "comm="].map(|column| ["-o", column]).concat());
+    // With `comm`, macOS would give a path, or a name in parentheses if the process has just ended.
+    let columns = ["pid=", "ppid=", "pgid=", "stat=", "ucomm="];
+    ps.arg("-A").args(columns.map(|column| ["-o", column]).concat());
     // In a group of its own, Ctrl-Z does not stop it while this process waits for it.
     let ps = ps.process_group(0).stdin(Stdio::null()).stdout(Stdio::piped()).spawn()?;
     let text = String::from_utf8_lossy(&ps.wait_with_output()?.stdout).into_owned();
@@ -55,7 +56,7 @@ fn list() -> io::Result<Vec<ProcessInfo>> {
 
 /// `lock run` and its guard both run `ps`. Neither may take that of the other for part of the job.
 fn is_listing(process: &ProcessInfo) -> bool {
-    process.id == process.group && process.name.rsplit('/').next() == Some("ps")
+    process.id == process.group && process.name == "ps"
 }
 
 fn parse(line: &str) -> Option<ProcessInfo> {
@@ -80,8 +81,8 @@ mod tests {
 
     #[test]
     fn a_ps_in_a_group_of_its_own_is_left_out() {
-        let lines = ["7 1 7 R ps", "7 1 7 R /bin/ps", "7 1 5 R ps", "7 1 7 R maps"];
-        assert_eq!(lines.map(|line| is_listing(&parse(line).unwrap())), [true, true, false, false]);
+        let lines = ["7 1 7 R ps", "7 1 5 R ps", "7 1 7 R maps"];
+        assert_eq!(lines.map(|line| is_listing(&parse(line).unwrap())), [true, false, false]);
     }
 
     #[test]
