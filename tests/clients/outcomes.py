@@ -13,6 +13,7 @@ ANSWERS = {
     "busy": (429, {"error": "busy", "code": "outcome_unknown"}),
     "no quorum": (503, {"error": "no quorum"}),
     "unknown": (504, {"error": "unknown"}),
+    "cannot read": (400, {"error": "unknown variant"}),
     "rejects": (409, {"error": "rejected"}),
     "no token": (401, {"error": "who are you", "code": "outcome_unknown"}),
     "partly": (422, {"error": "a step has failed", "code": "partly_applied"}),
@@ -33,6 +34,8 @@ CASES = [
     ("command", ["no token", "ok"], "Rejected", [1]),
     ("command", ["unknown", "no token"], "OutcomeUnknown", []),
     ("command", ["unknown", "rejects"], "Rejected", []),
+    ("command", ["cannot read", "ok"], "Rejected", [1]),
+    ("command", ["paused", "cannot read"], "OutcomeUnknown", []),
     ("command", ["dies", "proxy denies"], "OutcomeUnknown", []),
     ("query", ["proxy loses", "proxy loses", "ok"], "Suspected", [2]),
     ("query", ["dies", "dies", "ok"], "Suspected", [2]),
@@ -109,6 +112,8 @@ def check_own_key(driver):
     client = driver.connect(f"http://{free_addresses(1)[0]}", timeout=0.2)
     failed = client.error("command", None, key="mine")
     require((failed.name, failed.key) == ("OutcomeUnknown", "mine"), f"{driver.name}: {failed}")
+    failed = client.error("command", None, key="日")
+    require(failed.name in ("ValueError", "TypeError"), f"{driver.name}: {failed}")
 
 
 def check_unanswered_lock(driver, log):
@@ -116,7 +121,7 @@ def check_unanswered_lock(driver, log):
     with ExitStack() as stack:
         url, keys = start(stack, "unknown")
         held = driver.connect(url, timeout=0.5).hold("door", log, 0, wait=2, ttl=1)
-        require(held.exception(60).name == "LockBusy", f"{driver.name}: {held}")
+        require(held.exception(60).name == "Unavailable", f"{driver.name}: {held}")
         require(len(keys) > 1 and len(set(keys)) == 1, f"{driver.name} has used the keys {keys}")
 
 

@@ -26,7 +26,7 @@ export class Call {
   readonly #wakeup = new Wakeup();
   #attempts = 0;
   #deaths = 0;
-  #mayHaveRun: boolean;
+  #mayHaveRun = false;
 
   constructor(
     private readonly nodes: Nodes,
@@ -34,7 +34,6 @@ export class Call {
     private readonly patience = PATIENCE_MS,
   ) {
     this.#idle = nodes.inOrder();
-    this.#mayHaveRun = request.isRepeat ?? false;
   }
 
   /** Returns the JSON of the answer. The signal ends the call as its deadline does. */
@@ -126,7 +125,7 @@ export class Call {
     this.#open.delete(attempt);
     this.#idle.push(attempt.url);
     this.#reasons.set(attempt.url, failure.text);
-    if (failure.kind === "final") throw this.#errorOf(failure);
+    if (failure.kind === "final") throw this.#errorOf(attempt.url, failure);
     if (failure.kind !== "unsent") this.#mayHaveRun = true;
     if (failure.kind === "died") this.#deaths += 1;
     if (this.request.isQuery && this.#deaths >= DEATHS_MAX) {
@@ -134,18 +133,28 @@ export class Call {
     }
   }
 
-  #errorOf({ text, status, code }: Failure): PaxosError {
+  #errorOf(url: string, { text, status, code }: Failure): PaxosError {
     if (code === "suspected") return new Suspected(text);
-    // Only the answer of the service speaks for all attempts with this key.
-    const isOpen =
-      this.#isOutcomeOpen() && (code === "outcome_unknown" || ![400, 403, 409].includes(status));
+    const hasLookedUpKey = code !== "outcome_unknown" && [400, 403, 409].includes(status);
+    // Another node may still run a request that this one cannot read, such as during an upgrade.
+    const isOpen = hasLookedUpKey
+      ? status === 400 && this.#hasOpenAttempt()
+      : this.#isOutcomeOpen();
     if (this.request.key !== undefined && (isOpen || [422, 500].includes(status))) {
       return new OutcomeUnknown(text, this.request.key);
+    }
+    if (code === "outcome_unknown") {
+      // Unlike the node, this client knows that there was no earlier attempt.
+      return new Rejected(`${url}: ${text.replace(/; an earlier attempt.*/s, "")}`, status);
     }
     return new Rejected(text, status, code);
   }
 
   #isOutcomeOpen(): boolean {
+    return this.#hasOpenAttempt() || Boolean(this.request.isRepeat);
+  }
+
+  #hasOpenAttempt(): boolean {
     return this.#mayHaveRun || [...this.#open].some((attempt) => attempt.isSent);
   }
 

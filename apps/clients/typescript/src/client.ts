@@ -121,7 +121,7 @@ export class Client {
       if (item.type === "lagged") {
         yield item;
       } else if (item.body.lagged) {
-        yield { type: "lagged", reason: "the node no longer has some events" };
+        yield { type: "lagged", reason: "the node does not have some events" };
       } else {
         const { bytes, topic, slot } = item.body;
         const event = bytes === undefined ? item.body.event : (Buffer.from(bytes, "base64") as E);
@@ -153,13 +153,16 @@ export class Client {
   }
 
   /** @internal */
-  change<T>(
+  async change<T>(
     method: Request["method"],
     path: string,
     body: unknown,
     options: CommandOptions,
   ): Promise<T> {
     const key = options.key ?? randomUUID();
+    if (!/^[!-~]([ -~]{0,238}[!-~])?$/.test(key)) {
+      throw new TypeError("a key must be 1 to 240 characters of ASCII, without outer spaces");
+    }
     const isRepeat = options.key !== undefined;
     return this.call({ method, path, body: encode(body), key, isRepeat }, options);
   }

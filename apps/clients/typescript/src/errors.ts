@@ -36,7 +36,7 @@ export class OutcomeUnknown extends PaxosError {
   }
 }
 
-/** The lock was not granted within the wait. */
+/** Another client still holds the lock at the end of the wait. */
 export class LockBusy extends NoEffect {}
 
 /** The lock was not renewed in time, or was released by an administrator. */

@@ -23,7 +23,7 @@ const ANSWER_MS = 3000;
 export interface LockOptions {
   /** Without a renewal, the cluster grants the lock again after this time. Default: 10,000. */
   ttlMs?: number;
-  /** After this time, the call fails with `LockBusy`. Default: no limit. */
+  /** Then the call fails with `LockBusy`, or with `Unavailable` in an outage. Default: none. */
   waitMs?: number;
   /** Whether other shared holders may have the lock too. */
   shared?: boolean;
@@ -107,24 +107,28 @@ export class LockSession {
     try {
       for (;;) {
         this.#renewed = new Moment();
-        let reason = "another client holds it";
+        // Why the wait fails, unless another client holds the lock.
+        let outage: string | undefined;
         let token: Integer | null = null;
         try {
           const left = Math.max(deadline - performance.now(), ANSWER_MS);
           token = await this.#ask(Math.min(left, this.timeout), signal);
         } catch (error) {
           if (!(error instanceof Unavailable || error instanceof OutcomeUnknown)) throw error;
-          reason = error.message;
+          outage = error.message;
         }
         signal?.throwIfAborted();
         if (token !== null) {
           // After a slow answer, too little of the ttl may be left to begin the work.
           if (this.#timeLeft() > (this.#ttl * LOST_AFTER) / 2) return BigInt(token);
-          reason = "the answers of the cluster are too slow for this ttl";
+          outage = "the answers of the cluster are too slow for this ttl";
           changed.set();
         }
         const left = deadline - performance.now();
-        if (left <= 0) throw new LockBusy(`the lock "${this.name}" was not granted: ${reason}`);
+        if (left <= 0 && outage) {
+          throw new Unavailable(`the lock "${this.name}" was not granted: ${outage}`);
+        }
+        if (left <= 0) throw new LockBusy(`another client holds the lock "${this.name}"`);
         // The watch only shortens the wait, so its errors do not matter.
         watching ??= this.#watch(changed, granted.signal).catch(() => undefined);
         await changed.wait(Math.min(left, this.#ttl * RENEW_AFTER));

@@ -85,7 +85,7 @@ class Call:
         self.reasons: dict[str, str] = {}
         self.attempts = 0
         self.deaths = 0
-        self.may_have_run = not request.is_key_new
+        self.may_have_run = False
 
     async def run(self, deadline: float) -> Any:
         try:
@@ -168,21 +168,27 @@ class Call:
         self.idle.append(url)
         self.reasons[url] = failure.text
         if failure.kind is Kind.FINAL:
-            raise self.error_of(failure)
+            raise self.error_of(url, failure)
         self.may_have_run |= failure.kind is not Kind.UNSENT
         self.deaths += failure.kind is Kind.DIED
         if self.request.is_query and self.deaths >= DEATHS_MAX:
             raise Suspected(f"two nodes have died with this query: {self.all_reasons()}")
 
-    def error_of(self, failure: Failure) -> PaxosError:
+    def error_of(self, url: str, failure: Failure) -> PaxosError:
         if failure.code == "suspected":
             return Suspected(failure.text)
-        # Only the answer of the service speaks for all attempts with this key.
-        is_open = self.is_outcome_open() and (
-            failure.code == "outcome_unknown" or failure.status not in (400, 403, 409)
-        )
+        if failure.code == "outcome_unknown" or failure.status not in (400, 403, 409):
+            is_open = self.is_outcome_open()
+        else:
+            # The node has looked for earlier effects of this key. But another node may still run a
+            # request that this one cannot read, such as during an upgrade.
+            is_open = failure.status == 400 and self.has_open_attempt()
         if self.request.key is not None and (is_open or failure.status in (422, 500)):
             return OutcomeUnknown(failure.text, self.request.key)
+        if failure.code == "outcome_unknown":
+            # Unlike the node, this client knows that there was no earlier attempt.
+            text = failure.text.partition("; an earlier attempt")[0]
+            return Rejected(f"{url}: {text}", failure.status)
         return Rejected(failure.text, failure.status, failure.code)
 
     def timed_out(self) -> PaxosError:
@@ -191,6 +197,9 @@ class Call:
         return Unavailable(self.all_reasons())
 
     def is_outcome_open(self) -> bool:
+        return self.has_open_attempt() or not self.request.is_key_new
+
+    def has_open_attempt(self) -> bool:
         return self.may_have_run or bool(self.sent)
 
     def all_reasons(self) -> str:

@@ -107,7 +107,7 @@ class AsyncClient:
                 if isinstance(body, Lagged):
                     yield body
                 elif body.get("lagged"):
-                    yield Lagged("the node no longer has some events")
+                    yield Lagged("the node does not have some events")
                 else:
                     event = base64.b64decode(body["bytes"]) if "bytes" in body else body["event"]
                     yield Event(body["topic"], body["slot"], event)
@@ -127,7 +127,8 @@ class AsyncClient:
         """Holds a lock of the service `lock` during a block, and renews it.
 
         At a loss, the block is cancelled, and `LockLost` is raised. That happens a quarter of
-        `ttl` before the cluster can grant the lock again. After `wait` seconds, raises `LockBusy`.
+        `ttl` before the cluster can grant the lock again. After `wait` seconds, raises `LockBusy`,
+        or `Unavailable` if the cluster does not answer.
         """
         block = asyncio.timeout(None)
         session = LockSession(self._nodes, name, ttl, shared, self.timeout)
@@ -144,6 +145,8 @@ class AsyncClient:
         self, method: str, path: str, body: Any, key: str | None, timeout: float | None
     ) -> Any:
         chosen = str(uuid.uuid4()) if key is None else key
+        if not re.fullmatch(r"[!-~]([ -~]{0,238}[!-~])?", chosen):
+            raise ValueError("a key must be 1 to 240 characters of ASCII, without outer spaces")
         request = Request(method, path, body=encode(body), key=chosen, is_key_new=key is None)
         return await self._call(request, timeout)
 

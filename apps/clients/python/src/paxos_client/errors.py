@@ -44,7 +44,7 @@ class OutcomeUnknown(PaxosError):
 
 
 class LockBusy(NoEffect):
-    """The lock was not granted within the wait."""
+    """Another client still holds the lock at the end of the wait."""
 
 
 class LockLost(PaxosError):

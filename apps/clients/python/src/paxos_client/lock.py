@@ -21,6 +21,9 @@ LOST_AFTER = 0.7
 """The part of the ttl after which a lock counts as lost. The rest is the time of the holder to
 stop, and covers a drift of the clocks."""
 
+TTL_MIN = 0.5
+"""The cluster refuses a shorter ttl."""
+
 ANSWER_TIME = 3.0
 """The seconds that a request gets even at the end of a wait."""
 
@@ -107,21 +110,24 @@ class LockSession:
             while True:
                 changed.clear()
                 began = Moment()
-                reason = "another client holds it"
+                # Why the wait fails, unless another client holds the lock.
+                outage = None
                 try:
                     left = max(deadline - time.monotonic(), ANSWER_TIME)
                     token = await self.ask(min(left, self.timeout))
                 except (Unavailable, OutcomeUnknown) as error:
-                    token, reason = None, str(error)
+                    token, outage = None, str(error)
                 if token is not None:
                     # After a slow answer, too little of the ttl may be left to begin the work.
                     if began.age() < self.ttl * LOST_AFTER / 2:
                         return HeldLock(self.name, token, self.ttl, began)
-                    reason = "the answers of the cluster are too slow for this ttl"
+                    outage = "the answers of the cluster are too slow for this ttl"
                     changed.set()
                 left = deadline - time.monotonic()
+                if left <= 0 and outage:
+                    raise Unavailable(f"the lock {self.name!r} was not granted: {outage}")
                 if left <= 0:
-                    raise LockBusy(f"the lock {self.name!r} was not granted: {reason}")
+                    raise LockBusy(f"another client holds the lock {self.name!r}")
                 watching = watching or asyncio.create_task(self.watch(changed))
                 with suppress(TimeoutError):
                     async with asyncio.timeout(min(left, self.ttl * RENEW_AFTER)):
@@ -193,4 +199,4 @@ class LockSession:
                 await self.nodes.call(request, ANSWER_TIME, self.patience())
 
     def patience(self) -> float:
-        return min(PATIENCE, self.ttl / 10)
+        return min(PATIENCE, max(self.ttl, TTL_MIN) / 10)
