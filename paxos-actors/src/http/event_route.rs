@@ -118,7 +118,7 @@ impl PublishedEvent {
         ("Last-Event-ID" = Option<String>, Header, nullable = false,
          description = "Continue after the event with this id, also at another node.")
     ),
-    responses((status = 200, content_type = "text/event-stream", body = String))
+    responses((status = 200, content_type = "text/event-stream"))
 )]
 pub(super) async fn events(
     caller: HttpCaller,

@@ -32,6 +32,9 @@ class Client:
         self._inner = AsyncClient(urls, credential, token=token, ca=ca, timeout=timeout)
         self._process = os.getpid()
         self._closing = asyncio.Event()
+        self._is_open = True
+        self._entry = threading.RLock()
+        """No call may reach the loop after the request to close: it might never end."""
         started: Future[asyncio.AbstractEventLoop] = Future()
 
         async def serve() -> None:
@@ -52,7 +55,10 @@ class Client:
     def close(self) -> None:
         """Cancels the calls and watches of other threads."""
         if self._thread.is_alive():
-            self._loop.call_soon_threadsafe(self._closing.set)
+            with self._entry:
+                if self._is_open:
+                    self._is_open = False
+                    self._loop.call_soon_threadsafe(self._closing.set)
             self._thread.join()
 
     def command(self, command: Any, *, key: str | None = None, timeout: float | None = None) -> Any:
@@ -107,15 +113,20 @@ class Client:
                 self._run(holding.__aexit__(None, None, None))
 
     def _run(self, call: Coroutine[Any, Any, T]) -> T:
-        if os.getpid() != self._process or not self._thread.is_alive():
-            call.close()
-            raise RuntimeError("the client is closed, or belongs to the process before a fork")
-        future = asyncio.run_coroutine_threadsafe(call, self._loop)
+        future = self._submit(call)
         try:
             return future.result()
         finally:
             # For example after Ctrl-C.
             future.cancel()
+
+    def _submit(self, call: Coroutine[Any, Any, T]) -> Future[T]:
+        if os.getpid() == self._process:
+            with self._entry:
+                if self._is_open:
+                    return asyncio.run_coroutine_threadsafe(call, self._loop)
+        call.close()
+        raise RuntimeError("the client is closed, or belongs to the process before a fork")
 
     def _iterate(self, items: AsyncGenerator[T, None]) -> Generator[T, None, None]:
         async def next_item() -> T:
@@ -130,8 +141,8 @@ class Client:
             while True:
                 yield self._run(next_item())
         finally:
-            if self._thread.is_alive():
-                asyncio.run_coroutine_threadsafe(end(), self._loop)
+            with suppress(RuntimeError):
+                self._submit(end())
 
 
 class Counter:
