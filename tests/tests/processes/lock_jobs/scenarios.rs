@@ -48,7 +48,9 @@ fn a_job_without_further_processes_starts_and_ends() {
     ]);
 }
 
-fn run_scenarios<const N: usize>(scenarios: [(&str, fn(&Site)); N]) {
+type Steps = fn(&Site);
+
+fn run_scenarios<const N: usize>(scenarios: [(&str, Steps); N]) {
     let cluster = Cluster::for_clients(LOCK);
     let scenarios = scenarios.map(|(name, run)| -> Scenario<'_> { (name.into(), Box::new(run)) });
     assert_eq!(failures(&cluster, scenarios.into_iter()), [""; 0]);
