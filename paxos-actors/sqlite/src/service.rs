@@ -172,6 +172,9 @@ pub trait SqlService: 'static {
     /// Called on each node of a restored cluster, after it has imported the backup. Default: does
     /// nothing.
     ///
+    /// A cluster that forms empty has no tables yet, and gets no call. Start its ids at
+    /// [`Context::first_number`], so that it reuses none of a lost cluster.
+    ///
     /// # Errors
     /// A refusal, which keeps the node from starting.
     fn on_restore(

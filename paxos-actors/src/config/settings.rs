@@ -33,7 +33,8 @@ pub struct NodeSettings {
     /// The node does not agree to a higher version of the framework or the service. So all nodes
     /// can run a new release and still go back. Default: false.
     pub hold_upgrade: bool,
-    /// See [`NodeBuilder::rejoin`](crate::NodeBuilder::rejoin). Default: false.
+    /// See [`NodeBuilder::rejoin`](crate::NodeBuilder::rejoin). Default: false, but true for a node
+    /// with a list of peers.
     pub rejoin: bool,
     /// Whether the node leads if its role allows it. Default: it does, unless it had
     /// `leads = false` in the cluster file of release 24bdc03 when its data was migrated.
@@ -46,7 +47,7 @@ pub struct NodeSettings {
     /// until the program is corrected. Default: false.
     pub never_drop: bool,
     /// See [`NodeBuilder::restart_after_panics`](crate::NodeBuilder::restart_after_panics).
-    /// Default: false.
+    /// Default: false, but true for a node with a list of peers.
     pub restart_after_panics: bool,
     /// Has no effect. Every call into a service runs on the thread of the state machine.
     pub short_calls: Option<bool>,

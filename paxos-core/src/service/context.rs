@@ -130,7 +130,8 @@ impl<'a> Context<'a> {
     }
 
     /// The argument of the last [`on_restore`](crate::StateMachine::on_restore), or 1 if the
-    /// cluster was never restored. A counter that the service creates later must start here too.
+    /// cluster was neither restored nor formed from a list of peers. A counter that the service
+    /// creates later must start here too.
     pub fn first_number(&self) -> u64 {
         self.first_number
     }
