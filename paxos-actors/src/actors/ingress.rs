@@ -59,6 +59,8 @@ pub struct Ingress {
     arrivals: Mutex<PeerArrivals>,
     /// The settings that the node reports.
     settings: NetworkDetails,
+    /// The version of the service that the node would offer without `hold_upgrade`.
+    held_version: Option<u32>,
     started: Time,
 }
 
@@ -103,8 +105,19 @@ impl Ingress {
             runs: Mutex::new(runs),
             arrivals: Mutex::default(),
             settings,
+            held_version: None,
             started: now,
         }
+    }
+
+    pub(crate) fn with_held_version(self, held_version: Option<u32>) -> Self {
+        Ingress { held_version, ..self }
+    }
+
+    /// Whether the settings of this node keep the service from rising.
+    fn holds_service(&self, peers: &Peers) -> bool {
+        let running = || peers.known().configurations.newest().1.service_version;
+        self.held_version.is_some_and(|held| running() < held)
     }
 
     /// Compares a peer's run with the newest known one. Returns the run if it or its address is
@@ -200,7 +213,7 @@ impl Ingress {
         details.versions.data_format = status.stored.data_format();
         details.versions.cluster_framework = status.required;
         details.formation = self.router.gauges.formation();
-        details.holds_upgrade = status.holds_upgrade;
+        details.holds_upgrade = status.holds_upgrade || self.holds_service(peers);
         details.refused_by = peers.links.refusals();
         details.refuses = self.arrivals.lock().refusals.clone();
         details.life = Some(Life::of(self.router.incarnation));

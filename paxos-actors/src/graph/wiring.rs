@@ -114,7 +114,8 @@ impl Graph {
         let settings = parts::network_details(config);
         let survey = mailboxes.gateway.address().recipient();
         let ingress =
-            Ingress::new(router.clone(), leader.clone(), survey, runs.clone(), peers, settings);
+            Ingress::new(router.clone(), leader.clone(), survey, runs.clone(), peers, settings)
+                .with_held_version(config.settings.hold_upgrade.then_some(config.service.offered));
         let listener =
             Listener::open(config, &run, nonce, credentials, &network, ingress, &router)?;
         log.store_runs(runs).map_err(OpenError::from)?;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use paxos_actors::{Context, Failure, StateMachine};
-use paxos_core::{Rejection, RestoreError};
+use paxos_core::{NodeId, Rejection, RestoreError};
 use paxos_net::{Client, ClientError};
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinHandle;
@@ -153,8 +153,12 @@ async fn a_node_that_holds_the_upgrade_can_go_back_to_the_old_service() {
         cluster.propose::<New<true>>(1, NewCommand::Add(1)).await;
         tokio::time::sleep(std::time::Duration::from_millis(10)).await;
     }
+    let admin = cluster.admin.clone();
+    let holds = async || admin.details().await[&NodeId(1)].as_ref().unwrap().holds_upgrade;
+    assert!(holds().await, "an operator must see the hold before the last restart");
     cluster.restart::<Old>(1).await;
     assert_eq!(cluster.query::<Old>(1, ()).await, 50);
+    assert!(!holds().await, "the old program has nothing to hold");
     cluster.stop_all().await;
 }
 
