@@ -121,7 +121,7 @@ impl RoleActor {
     }
 
     fn on_timer(&mut self, context: &mut Context<Self>) {
-        self.timer.clear();
+        self.timer.clear(context);
         let now = self.router.clock.now();
         let due = self.role.next_deadline().is_some_and(|deadline| deadline <= now);
         if due && !self.router.clock.is_paused() {

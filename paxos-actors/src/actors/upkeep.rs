@@ -134,7 +134,7 @@ impl UpkeepActor {
     }
 
     fn on_timer(&mut self, context: &mut Context<Self>) {
-        self.timer.clear();
+        self.timer.clear(context);
         if self.measure_at <= self.router.clock.now() {
             self.measure(Measurements::INTERVAL);
         } else {

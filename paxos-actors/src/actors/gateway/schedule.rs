@@ -60,7 +60,7 @@ impl GatewayActor {
     }
 
     fn on_timer(&mut self, context: &mut Context<Self>) {
-        self.schedule.timer.clear();
+        self.schedule.timer.clear(context);
         self.tick_if_due(self.router.clock.now());
         self.run_actions(context);
     }
