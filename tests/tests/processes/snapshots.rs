@@ -111,7 +111,11 @@ fn clus4_a_node_that_is_killed_during_a_fetch_continues_it() {
     cluster.incr("hits", 1);
     cluster.kill(3);
     let fill = ["bench", "--counters", "200", "--name-bytes", "250", "--duration", "2s"];
-    cluster.run(&[&fill[..], &["--timeout", "60s"]].concat()).assert_ok();
+    // On a busy machine, one run writes too little.
+    until("both nodes have taken two snapshots", || {
+        cluster.run(&[&fill[..], &["--timeout", "60s"]].concat()).assert_ok();
+        [1, 2].iter().all(|node| snapshots(&cluster, *node).len() >= 2).then_some(())
+    });
     for node in ["1", "2"] {
         // After this, no newer snapshot replaces the one that node 3 fetches.
         cluster.run_as_admin(&["snapshot", "now", "--node", node]).assert_ok();
