@@ -217,14 +217,15 @@ function warn(text) {
 }
 
 function checkQuorum(state) {
-  const { reached, needed, total } = state.nodes.find((one) => one.node === state.node)?.reach ?? {};
+  const { reached, needed } = state.nodes.find((one) => one.node === state.node)?.reach ?? {};
   if (!(reached < needed)) {
     cutOffSince = null;
     remember("left", "");
     return warn("");
   }
   cutOffSince ??= Date.now();
-  const text = `Node ${state.node} is cut off: it reaches ${reached} of ${total} nodes and needs ${needed}.`;
+  // The findings have the numbers.
+  const text = `Node ${state.node} is cut off.`;
   if (Date.now() - cutOffSince > limitMs(CUT_OFF_MS, 10)) leave(text, false);
   else warn(`${text} What this page shows may be old.`);
 }
@@ -272,6 +273,12 @@ function showFindings(findings, survives) {
   }
 }
 
+// Says why a node does not answer, unless a finding has said it.
+function showReasons(nodes, findings) {
+  const isNew = ({ node, why }) => why && !findings.some((one) => one.node === node && one.text === why);
+  setText(byId("reasons"), nodes.filter(isNew).map((one) => `Node ${one.node}: ${one.why}.`).join(" "));
+}
+
 function show(state) {
   // Behind a proxy, a node of an earlier release may answer. It sends no findings.
   const { leader, nodes, suspects, headline, failovers, findings = [], survives } = state;
@@ -284,6 +291,7 @@ function show(state) {
   showFindings(findings, leader === null ? undefined : survives);
   showRing(leader, nodes);
   showNodes(leader, nodes, suspects);
+  showReasons(nodes, findings);
   showLeaders(leader);
   const lines = failovers.slice(-CHANGES_SHOWN).reverse().map(describe);
   if (lines.join("") !== byId("changes").textContent) {
@@ -316,8 +324,6 @@ function showNodes(leader, nodes, suspects) {
       cell.className = one.applied >= slot ? "applied" : one.chosen >= slot ? "chosen" : "";
     }
   }
-  const reasons = nodes.filter((one) => one.why).map((one) => `Node ${one.node}: ${one.why}.`).join(" ");
-  setText(byId("reasons"), reasons);
   for (const [node, { row }] of rows) if (!nodes.some((one) => one.node === node)) row.remove();
 }
 
