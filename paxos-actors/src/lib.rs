@@ -73,6 +73,9 @@
 //! Invariant: a node never continues with some of its actors missing. If an actor stops
 //! unexpectedly or the log fails, [`Node::failed`] returns the reason. After a panic of its
 //! service, a node can [restart itself](NodeBuilder::restart_after_panics).
+//!
+//! All this needs panics that unwind, which is Cargo's default in every profile. If the program
+//! sets `panic = "abort"`, each panic ends the whole process, even one in a query.
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 #![cfg_attr(not(feature = "http"), allow(dead_code, reason = "only the server reads some figures"))]
 
