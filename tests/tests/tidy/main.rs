@@ -10,5 +10,6 @@ mod links;
 mod markdown;
 mod reference;
 mod repository;
+mod runbooks;
 mod sources;
 mod tables;

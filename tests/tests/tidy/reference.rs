@@ -1,4 +1,4 @@
-//! The manual lists the exit codes, variables, metrics and alerts that the code has.
+//! The manual lists the exit codes, variables and metrics that the code has.
 
 use std::collections::BTreeSet;
 
@@ -45,14 +45,4 @@ fn the_variables_are_those_of_the_code() {
 fn the_metrics_are_those_of_a_node() {
     let metrics = literals("paxos-actors/src/monitor", "paxos_");
     assert_eq!(documented("docs/reference/health.md", "metric"), metrics);
-}
-
-#[test]
-fn the_alerts_are_those_of_the_rules() {
-    let rules = read("apps/monitoring/alerts.yml");
-    let alerts = rules.lines().filter_map(|line| line.trim().strip_prefix("- alert: "));
-    assert_eq!(
-        documented("docs/reference/health.md", "alert"),
-        alerts.map(str::to_owned).collect()
-    );
 }
