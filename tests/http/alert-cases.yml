@@ -15,7 +15,9 @@ tests:
         alertname: PaxosNodeBehind
         exp_alerts:
           - exp_labels: {job: paxos, instance: stuck}
-            exp_annotations: {summary: stuck lacks 2.4e+06 slots that are over 2 minutes old}
+            exp_annotations:
+              summary: stuck lacks 2.4e+06 slots that are over 2 minutes old
+              runbook_url: docs/operate/runbooks.md#a-node-is-behind
   - interval: 15s
     input_series:
       - {series: 'paxos_finding{instance="1", symptom="disk_hung"}', values: 1+0x60}
@@ -71,7 +73,9 @@ tests:
         alertname: PaxosCommandDropped
         exp_alerts:
           - exp_labels: {slot: "9", index: "2", identity: client/*}
-            exp_annotations: {summary: "A command of client/* has failed on every replica: run `drops show 9`"}
+            exp_annotations:
+              summary: "A command of client/* has failed on every replica: run `drops show 9`"
+              runbook_url: docs/operate/runbooks.md#a-command-was-dropped
       - {eval_time: 145m, alertname: PaxosCommandDropped, exp_alerts: []}
   - interval: 15s
     input_series:
