@@ -6,7 +6,7 @@ import subprocess
 from pathlib import Path
 
 from hosts import USER, blocks
-from nodes import require, skip, until
+from nodes import Failed, require, skip, until
 
 TOOLS = Path(__file__).resolve().parents[2] / "target/rclone"
 CONFIGURE, START, LIST, FETCH = blocks("buckets.md")
@@ -52,6 +52,10 @@ class Bucket:
         """Returns whether the unit has succeeded."""
         return self.host.run(f"sudo systemctl start {UNIT} 2>/dev/null || echo no") != "no"
 
+    def require_copy(self):
+        if not self.copy():
+            raise Failed(self.host.run(f"sudo journalctl --no-pager -n 15 -u {UNIT}"))
+
     def set(self, line):
         self.host.run(f"echo '{line}' | sudo tee -a {DEFAULTS}")
 
@@ -93,7 +97,7 @@ class Bucket:
         until("the bucket has the mark", timeout=150, interval=5, condition=lambda:
               self.with_rclone(f"HISTORY={history}; ({has_mark}) || true").endswith(str(mark)))
         self.host.run(f"sudo systemctl stop {UNIT}.timer paxos-counter-backup")
-        require(self.copy(), "the copy fails")
+        self.require_copy()
         require(self.restored(history) == mark, "the restored cluster lacks the mark")
         stored = self.desk.run("find s3 -type f; grep -rl marks s3 || true")
         require("snap" not in stored and len(stored.split()) == len(self.files()), stored)
@@ -104,7 +108,8 @@ class Bucket:
         self.restart_backup("--keep 1s")
         until("the backup removes old files", lambda: not self.local_files("base-*")[2:])
         self.host.run("sudo systemctl stop paxos-counter-backup")
-        require(self.copy() and everything <= self.files(), "a young file has left the bucket")
+        self.require_copy()
+        require(everything <= self.files(), "a young file has left the bucket")
 
         self.set("BUCKET_KEEP=1s")
         everything = self.files()
@@ -115,7 +120,8 @@ class Bucket:
         # The bucket gets a damaged base, which the next copy must replace.
         self.with_rclone(f"echo damaged | rclone rcat vault:{history}/{Path(newest).name}")
         self.host.run(f"sudo cp -p intact {newest}")
-        require(self.copy() and self.files() < everything, "no old file leaves the bucket")
+        self.require_copy()
+        require(self.files() < everything, "no old file leaves the bucket")
 
         everything = self.files()
         self.host.run(f"sudo find {FOLDER} -name 'log-*' -delete")
@@ -130,7 +136,8 @@ class Bucket:
         require(not self.copy(), "an emptied folder goes unnoticed")
         self.restart_backup("")
         until("the backup has a new base", lambda: self.local_files("base-*"), interval=0.2)
-        require(self.copy() and everything < self.files(), "a new history deletes the old one")
+        self.require_copy()
+        require(everything < self.files(), "a new history deletes the old one")
         require(self.restored(history) == mark, "the old history is damaged")
 
 
