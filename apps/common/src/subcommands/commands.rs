@@ -154,7 +154,8 @@ pub enum ClusterCommand {
     /// Checks the connections between nodes, their clocks, disks, certificates, programs, addresses
     /// and settings, recent elections, the place of the leader, and the data directories beside the
     /// cluster file. Exits with 1 if there is a problem. Run it on the host of a node to check the
-    /// data directory of that node: it reads the same variables as `serve`.
+    /// data directory of that node: it reads the same variables as `serve`. With PAXOS_PEERS, it
+    /// checks no files: use `log verify` and `snapshot verify`.
     #[command(after_help = DOCTOR_EXAMPLES)]
     Doctor(DoctorCommand),
     /// Show or change the members of the cluster
