@@ -19,6 +19,9 @@ pub(crate) const STATE_DEPTH_MAX: usize = 2 * DEPTH_MAX;
 /// A variant with fields is one level for the encoder, and two for the decoder.
 const DECODED_DEPTH_MAX: usize = 2 * STATE_DEPTH_MAX + 1;
 
+/// Room for the header, names and numbers of a small value, so that its vector need not grow.
+const FRAMING_BYTES: usize = 64;
+
 type Header = ([u8; 10], Vec<WrappedNil>);
 
 pub(crate) fn encode<T: Serialize + ?Sized>(
@@ -32,9 +35,10 @@ pub(crate) fn encode_checked<T: Serialize + ?Sized>(
     value: &T,
     survey: &Survey,
 ) -> Result<Vec<u8>, EncodingError> {
-    let header = (marks::SELF_DESCRIBING, &survey.wrapped_nils);
-    let mut bytes =
-        postcard::to_extend(&header, Vec::with_capacity(64)).map_err(EncodingError::new)?;
+    let mut bytes = Vec::with_capacity(survey.string_bytes + FRAMING_BYTES);
+    // postcard would write the prefix byte by byte.
+    bytes.extend_from_slice(&marks::SELF_DESCRIBING);
+    let mut bytes = postcard::to_extend(&survey.wrapped_nils, bytes).map_err(EncodingError::new)?;
     write_body(value, &mut bytes)?;
     Ok(bytes)
 }
@@ -97,7 +101,17 @@ pub(crate) fn has_more_content(later: &[u8], earlier: &[u8]) -> bool {
 
 /// Only the MessagePack of an encoded value.
 pub(super) fn body_of(bytes: &[u8]) -> Option<&[u8]> {
-    Some(postcard::take_from_bytes::<Header>(bytes).ok()?.1)
+    Some(split_header(bytes).ok()?.1)
+}
+
+/// The table of a value, and its MessagePack.
+#[inline]
+fn split_header(bytes: &[u8]) -> postcard::Result<(Vec<WrappedNil>, &[u8])> {
+    match bytes.get(marks::SELF_DESCRIBING.len()..).unwrap_or_default() {
+        // Nearly all tables are empty.
+        [0, body @ ..] => Ok((Vec::new(), body)),
+        rest => postcard::take_from_bytes(rest),
+    }
 }
 
 /// Decodes a command or a query. A field that `T` lacks must be empty: `None`, zero, false, or
@@ -146,8 +160,7 @@ fn decode<T: DeserializeOwned>(
     bytes: &[u8],
     depth_max: usize,
 ) -> Result<(T, Seen<'_>), EncodingError> {
-    let ((_, nils), body) =
-        postcard::take_from_bytes::<Header>(bytes).map_err(EncodingError::about::<T>)?;
+    let (nils, body) = split_header(bytes).map_err(EncodingError::about::<T>)?;
     let guard = DecodeGuard::new(depth_max, &nils);
     let mut decoder = rmp_serde::Deserializer::from_read_ref(body).with_human_readable();
     let value = T::deserialize(guard.around(&mut decoder)).map_err(EncodingError::about::<T>)?;

@@ -35,6 +35,8 @@ pub(crate) struct Survey {
     /// It comes with the hash: the numbers and strings in the self-describing encoding that are not
     /// zero or empty, without the keys of maps. The decoder counts the same.
     pub(crate) content: u64,
+    /// The length of all strings and byte strings.
+    pub(super) string_bytes: usize,
     pub(super) wrapped_nils: Vec<WrappedNil>,
 }
 
@@ -254,6 +256,7 @@ impl<'a, const HASHES: bool> Serializer for &'a mut Walk<HASHES> {
     }
 
     fn serialize_bytes(self, bytes: &[u8]) -> Result<(), Stop> {
+        self.survey.string_bytes += bytes.len();
         self.leaf(if HASHES { XxHash3_64::oneshot(bytes) } else { 0 }, !bytes.is_empty())
     }
 

@@ -74,6 +74,7 @@ pub enum Operation<B = Bytes> {
 
 impl Operation {
     /// The encoded command, if the operation runs one.
+    #[inline]
     pub fn command(&self) -> Option<&Bytes> {
         match self {
             Operation::Run { command, .. } | Operation::RunOnce { command, .. } => Some(command),
@@ -82,6 +83,7 @@ impl Operation {
     }
 
     /// The approximate size in a batch, in bytes; never less than the exact size.
+    #[inline]
     pub fn size(&self) -> usize {
         match self {
             Operation::Open | Operation::Close { .. } => 16,

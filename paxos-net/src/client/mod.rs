@@ -598,6 +598,9 @@ impl Client {
 
     /// A deadline with the time that an adaptive timeout adds now.
     fn extended(&self, deadline: Instant) -> Instant {
+        if self.timeout_round_trips == 0 {
+            return deadline;
+        }
         deadline + (self.timeout() - self.timeout)
     }
 

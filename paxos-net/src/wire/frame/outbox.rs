@@ -18,6 +18,9 @@ use crate::wire::large_frames::{LargeFrames, LargeTotal};
 /// An outbox keeps a buffer of up to this many bytes. One copy is cheaper than growing a new one.
 const KEPT_BYTES_MAX: usize = 4 << 10;
 
+/// A new buffer begins with the size of the last write, up to this many bytes.
+const EXPECTED_BYTES_MAX: usize = 32 << 10;
+
 /// Frames that wait to be written. Frames that are queued during a write are sent together in the
 /// next one.
 #[derive(Debug)]
@@ -26,6 +29,8 @@ pub(crate) struct Outbox {
     /// is locked first.
     shared: Mutex<Vec<Bytes>>,
     waiting: Mutex<Vec<u8>>,
+    /// The size of the last buffer that was not kept. Under load, the next one is similar.
+    expected_bytes: AtomicUsize,
     /// They count neither towards `bytes` nor towards `limit`.
     large: Mutex<LargeFrames>,
     wake: Notify,
@@ -78,7 +83,9 @@ impl Outbox {
         let (shared, waiting) = Default::default();
         let bytes = AtomicUsize::new(0);
         let large = Mutex::new(LargeFrames::new(total.large.clone()));
-        Outbox { shared, waiting, large, wake: Notify::new(), limit, bytes, total: total.clone() }
+        let expected_bytes = AtomicUsize::new(0);
+        let total = total.clone();
+        Outbox { shared, waiting, expected_bytes, large, wake: Notify::new(), limit, bytes, total }
     }
 
     /// Queues the frames of several values: all or none. An empty queue accepts one frame above its
@@ -101,6 +108,9 @@ impl Outbox {
     ) -> Result<usize, NotQueued> {
         let mut waiting = self.waiting.lock();
         let bytes = self.size();
+        if waiting.capacity() == 0 {
+            waiting.reserve(self.expected_bytes.swap(0, Ordering::Relaxed));
+        }
         let before = waiting.len();
         let mut added = 0;
         for value in values {
@@ -214,6 +224,8 @@ impl Outbox {
                 small.append(&mut self.shared.lock());
                 if waiting.capacity() > KEPT_BYTES_MAX {
                     let last = std::mem::take(&mut *waiting);
+                    let expected = (last.len() + last.len() / 8).min(EXPECTED_BYTES_MAX);
+                    self.expected_bytes.store(expected, Ordering::Relaxed);
                     small.extend((!last.is_empty()).then(|| last.into()));
                 } else if !waiting.is_empty() {
                     small.push(Bytes::copy_from_slice(&waiting));

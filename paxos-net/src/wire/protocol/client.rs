@@ -206,6 +206,7 @@ impl Call {
     }
 
     /// The size of the command, query or topics in bytes, which `COMMAND_MAX` limits.
+    #[inline]
     pub fn payload_size(&self) -> usize {
         match self {
             Call::Operate(Operation::RunOnce { key, command }) => key.size() + command.len(),
@@ -217,6 +218,7 @@ impl Call {
     }
 
     /// The approximate size in bytes that counts towards the limits of queues and batches.
+    #[inline]
     pub fn size(&self) -> usize {
         match self {
             Call::Operate(operation) => operation.size(),
