@@ -293,7 +293,7 @@ pub trait StateMachine: Default + Serialize + DeserializeOwned + Send + 'static 
     const STREAMS_SNAPSHOTS: bool = cfg!(panic = "unwind");
 
     /// Called once when a new cluster is created from a backup, before any node runs. A cluster
-    /// that forms from a list of peers may replace a lost one, so its empty state gets the call too.
+    /// that forms from a list of peers may replace a lost one, so its empty state gets it too.
     ///
     /// The old cluster may have handed out further ids or tokens after the backup. Raise each such
     /// counter to `first_number`, so that no number is used twice. It is the time of the restore in
