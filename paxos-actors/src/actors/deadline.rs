@@ -101,6 +101,7 @@ mod tests {
         }
         beater.send(Postpone).await.unwrap();
         sleep(10 * INTERVAL + INTERVAL / 2).await;
-        assert_eq!(beater.send(Postpone).await.unwrap(), 10);
+        // Ten deadlines, and the timer that the last message has cancelled too late.
+        assert_eq!(beater.send(Postpone).await.unwrap(), 10 + 1);
     }
 }
