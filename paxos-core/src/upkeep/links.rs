@@ -32,9 +32,11 @@ impl Upkeep {
             self.tune_lease(readings, quorum, out);
         }
         self.status.links = measured;
-        let peers: Vec<_> = self.peers().collect();
-        self.announcer.retain(&peers);
+        let mut peers: Vec<_> = self.peers().collect();
         self.divergence.retain(&peers);
+        // A stopping node has no links. Its own clock must not become the median then.
+        peers.extend(self.members.configurations.newest().1.members.keys());
+        self.announcer.retain(&peers);
         if std::mem::replace(&mut self.reaches_quorum, reaches_quorum) != reaches_quorum {
             self.report_priority(out);
         }

@@ -51,7 +51,8 @@ use crate::service::snapshot_schedule::Turn;
 /// How often a node sends its date, hashes, history and priority, and repeats its condition.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A new leader waits at least this long for the dates of the nodes that have elected it.
+/// A new leader waits at least this long for the dates of the nodes that have elected it. Some of
+/// them may have failed since, so the dates of a quorum of phase 2 suffice afterwards.
 const DATES_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A leader that has applied no batch of its own for this long proposes an empty one, because its
@@ -126,7 +127,7 @@ pub struct Upkeep {
     announces_dates: bool,
     /// When a refused announcement is repeated.
     retry_at: Option<Time>,
-    /// Until when this leadership waits for the dates of peers.
+    /// Until when this leadership waits for the dates of a quorum of phase 1.
     dates_until: Time,
     /// The changes of the leader that wait for the announcement.
     for_gateway: Vec<LeaderChange>,
@@ -355,13 +356,21 @@ impl Upkeep {
     }
 
     /// A promise can overtake the date of its sender. The date never goes back, so a leader does
-    /// not announce its own clock alone.
+    /// not announce its own clock alone. The wait cannot block a working cluster: the nodes that
+    /// can choose a value also repeat their dates.
     fn awaits_dates(&self, now: Time) -> bool {
-        now < self.dates_until
-            && self.leads_under().is_some()
-            && self.upgrader.required() >= FrameworkVersion::V2
-            && !(self.members.configurations.at(self.next()).quorums)
-                .is_phase1(self.announcer.peers().chain([&self.options.me]))
+        if self.leads_under().is_none() || self.upgrader.required() < FrameworkVersion::V2 {
+            return false;
+        }
+        let configurations = &self.members.configurations;
+        let known = || self.announcer.peers().chain([&self.options.me]);
+        if configurations.at(self.next()).quorums.is_phase1(known()) {
+            return false;
+        }
+        // The members of a slot at which the replica waits may have left since.
+        let can_choose =
+            configurations.from(self.next()).any(|members| members.quorums.is_phase2(known()));
+        now < self.dates_until || !can_choose
     }
 
     fn upgrade_framework(&mut self, readings: Readings, out: &mut Vec<UpkeepEffect>) {

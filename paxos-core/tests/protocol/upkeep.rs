@@ -9,8 +9,8 @@ use paxos_core::upkeep::{
 use paxos_core::{
     Ballot, Batch, Configurations, DivergedPart, DivergenceCheck, Effect, ElectionPhase,
     ExtendedEntry, ExtendedInput, ExtendedMessage, FrameworkVersion, LeaderChange, LeaseChange,
-    LinkMeasurement, LocalMessage, MembershipStatus, NodeId, Proposal, Refusal, Replica, Slot,
-    Time, Upkeep, Value,
+    LinkMeasurement, LocalMessage, Measurements, Membership, MembershipStatus, NodeId, Proposal,
+    Quorums, Refusal, Replica, Slot, Time, Upkeep, Value,
 };
 
 use crate::sum::Sum;
@@ -19,6 +19,7 @@ use crate::support::voters;
 const ME: NodeId = NodeId(1);
 const BALLOT: Ballot = Ballot { round: 1, node: ME, incarnation: 1 };
 const DATE: Duration = Duration::from_secs(1_800_000_000);
+const EARLIER_DATE: Duration = Duration::from_secs(1_700_000_000);
 const MS: Duration = Duration::from_millis(1);
 
 /// A leader whose proposals are applied after a delay.
@@ -40,7 +41,11 @@ impl Leader {
     }
 
     fn start(count: u64, stored: FrameworkVersion) -> Self {
-        let configurations = Configurations::genesis(voters(count));
+        Self::of(voters(count), stored)
+    }
+
+    fn of(membership: Membership, stored: FrameworkVersion) -> Self {
+        let configurations = Configurations::genesis(membership);
         let replica = Replica::<Sum>::new(configurations.clone());
         let mut options = UpkeepOptions::new(ME, 1, Replica::<Sum>::types());
         options.initial_lease = 100 * MS;
@@ -58,6 +63,10 @@ impl Leader {
         let took = Some(ElectionPhase::Elect(MS));
         let change = LeaderChange { leader: Some(ballot), why: String::new(), took };
         self.handle(UpkeepInput::Leader(change))
+    }
+
+    fn hear_date(&mut self, peer: u64, date: Duration) -> Vec<UpkeepEffect> {
+        self.handle(UpkeepInput::Message(NodeId(peer), ExtendedMessage::Date(date)))
     }
 
     fn handle(&mut self, input: UpkeepInput) -> Vec<UpkeepEffect> {
@@ -111,25 +120,54 @@ fn from_the_second_version_on_the_proposer_expects_dates_before_its_first_campai
     }
 }
 
+fn serves(effects: &[UpkeepEffect]) -> bool {
+    matches!(effects.last(), Some(UpkeepEffect::Leader(_)))
+}
+
 #[test]
-fn a_leader_that_is_ahead_waits_for_the_date_of_a_peer_but_not_for_ever() {
-    let serves = |effects: &[_]| matches!(effects.last(), Some(UpkeepEffect::Leader(_)));
-    let right = DATE - 1_000_000 * MS;
-    for peer_answers in [true, false] {
-        let (mut leader, effects) = Leader::elect_among(3);
+fn a_leader_that_is_ahead_waits_for_the_date_of_a_peer() {
+    for waited in [MS, 60_000 * MS] {
+        let (mut leader, mut effects) = Leader::elect_among(3);
+        leader.now = Time(0).after(waited);
+        effects.extend(leader.handle(UpkeepInput::Timeout));
         assert!(!serves(&effects));
         leader.commit(&effects, MS);
         assert_eq!(leader.replica.date(), None);
-        let effects = if peer_answers {
-            leader.handle(UpkeepInput::Message(NodeId(2), ExtendedMessage::Date(right)))
-        } else {
-            leader.now = Time(0).after(2000 * MS);
-            leader.handle(UpkeepInput::Timeout)
-        };
+        let effects = leader.hear_date(2, EARLIER_DATE);
         assert!(serves(&effects), "{effects:?}");
         leader.commit(&effects, MS);
-        let expected = if peer_answers { right } else { DATE + 2000 * MS };
-        assert_eq!(leader.replica.date(), Some(expected));
+        assert_eq!(leader.replica.date(), Some(EARLIER_DATE));
+    }
+}
+
+/// Four of five nodes elect a leader, and two choose a value.
+#[test]
+fn after_two_seconds_the_dates_of_the_nodes_that_can_choose_suffice() {
+    let quorums = Quorums::flexible((1..=5).map(NodeId), 4, 2).unwrap();
+    let mut leader = Leader::of(Membership { quorums, ..voters(5) }, FrameworkVersion::LATEST);
+    leader.lead_under(BALLOT);
+    assert!(!serves(&leader.hear_date(2, EARLIER_DATE)));
+    leader.now = Time(0).after(2000 * MS);
+    let effects = leader.handle(UpkeepInput::Timeout);
+    assert!(serves(&effects), "{effects:?}");
+    leader.commit(&effects, MS);
+    assert_eq!(leader.replica.date(), Some(EARLIER_DATE + 2000 * MS));
+}
+
+/// A node that stops closes its endpoint first, and then measures no links. Its own vote for a
+/// wrong date would be chosen after its next start.
+#[test]
+fn a_leader_that_is_ahead_announces_nothing_when_its_links_are_closed() {
+    for (phase1, phase2) in [(2, 2), (3, 1)] {
+        let quorums = Quorums::flexible((1..=3).map(NodeId), phase1, phase2).unwrap();
+        let mut leader = Leader::of(Membership { quorums, ..voters(3) }, FrameworkVersion::LATEST);
+        leader.hear_date(2, EARLIER_DATE);
+        leader.hear_date(3, EARLIER_DATE);
+        let effects = leader.lead_under(BALLOT);
+        leader.commit(&effects, 5000 * MS);
+        let effects = leader.handle(UpkeepInput::Measured(Measurements::default()));
+        leader.commit(&effects, MS);
+        assert!(leader.replica.date().unwrap() < DATE, "{effects:?}");
     }
 }
 
@@ -141,7 +179,7 @@ fn error_after(dates: &[(u32, u64, i64)]) -> i64 {
     for &(second, peer, error) in dates {
         leader.now = Time(0).after(second * 1000 * MS);
         let date = Duration::from_millis((right(leader.now) + error) as u64);
-        leader.handle(UpkeepInput::Message(NodeId(peer), ExtendedMessage::Date(date)));
+        leader.hear_date(peer, date);
     }
     let effects = leader.lead_under(BALLOT);
     leader.commit(&effects, Duration::ZERO);

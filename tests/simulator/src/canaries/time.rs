@@ -129,10 +129,12 @@ fn follows_late_batches(comparison: Comparison) -> Box<dyn PlantedBug> {
     })
 }
 
+/// A leader waits for the dates of its peers, so they still arrive, but show its own clock.
 fn ignores_dates_of_peers() -> Box<dyn PlantedBug> {
-    upkeeps(|upkeep, readings, input, out| {
-        if !matches!(input, UpkeepInput::Message(_, ExtendedMessage::Date(_))) {
-            upkeep.handle(readings, input, out);
+    upkeeps(|upkeep, readings, mut input, out| {
+        if let UpkeepInput::Message(_, ExtendedMessage::Date(date)) = &mut input {
+            *date = readings.date;
         }
+        upkeep.handle(readings, input, out);
     })
 }
