@@ -251,6 +251,12 @@ pub(crate) struct Rounds {
     /// this time, so it does not show the true age of these rounds. Or a former life may have
     /// answered them.
     distrusted: Option<Time>,
+    /// The first quorum that has answered since the last round for all acceptors.
+    #[serde(default)]
+    quickest: BTreeSet<NodeId>,
+    /// Until this time, a round for reads asks only those.
+    #[serde(default)]
+    narrow_until: Time,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -271,8 +277,32 @@ const OPEN_ROUNDS_MAX: usize = 256;
 
 impl Rounds {
     fn new(now: Time) -> Self {
-        let lease = HeldLease::default();
-        Rounds { open: BTreeMap::new(), last: 0, confirmed: now, due: now, lease, distrusted: None }
+        Rounds {
+            open: BTreeMap::new(),
+            last: 0,
+            confirmed: now,
+            due: now,
+            lease: HeldLease::default(),
+            distrusted: None,
+            quickest: BTreeSet::new(),
+            narrow_until: Time(0),
+        }
+    }
+
+    /// A round asks all acceptors. The quorum that answers first may serve alone until this time.
+    pub(crate) fn allow_narrow_rounds(&mut self, until: Time) {
+        self.quickest.clear();
+        self.narrow_until = until;
+    }
+
+    /// The acceptors for a narrow round, if one is allowed. A round for all acceptors is then due
+    /// when that permission ends, so a failure among these few delays a read only until then.
+    pub(crate) fn narrow(&mut self, now: Time, quorums: &Quorums) -> Option<BTreeSet<NodeId>> {
+        if now >= self.narrow_until || !quorums.is_phase2(&self.quickest) {
+            return None;
+        }
+        self.due = self.due.min(self.narrow_until);
+        Some(self.quickest.clone())
     }
 
     /// Drops the lease, and takes none from the rounds that are open.
@@ -344,6 +374,9 @@ impl Rounds {
             return Vec::new();
         }
         self.confirmed = now;
+        if now < self.narrow_until && self.quickest.is_empty() {
+            self.quickest = round.answered.clone();
+        }
         let next = round.next;
         let may_read = round.may_read;
         let mut newer = self.open.split_off(&(number + 1));

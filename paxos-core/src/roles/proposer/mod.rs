@@ -24,7 +24,6 @@ use crate::cluster::status::Status;
 use crate::protocol::effect::{Effect, ExtendedEffect, ExtendedInput, Input, Refusal, Role};
 use crate::protocol::local::{LocalMessage, ReadLevel, Resignation};
 use crate::protocol::message::{AcceptorMessage, Promise, ProposerMessage};
-use crate::protocol::round_id::RoundId;
 use crate::protocol::routing::{Envelope, Message};
 use crate::protocol::value::Value;
 use crate::roles::proposer::leader_state::{InFlight, LeaderState};
@@ -478,26 +477,6 @@ impl Proposer {
             leadership.has_date = false;
         }
         out.push(Effect::Refuse { ticket: waiting.ticket, refusal });
-    }
-
-    /// Starts a `Confirm` round: asks the acceptors whether they have promised a higher ballot.
-    fn confirm(&mut self, now: Time, out: &mut Vec<Effect>) {
-        let reads = self.take_ready_reads();
-        let interval = self.confirm_interval();
-        let Some(leadership) = self.leadership.as_mut() else { return };
-        leadership.rounds.due = now.after(interval);
-        let number = leadership.rounds.start(now, self.next, &self.configurations, reads);
-        let RoundId(round) = RoundId::new(number, self.lease);
-        let ballot = leadership.ballot;
-        let membership = self.configurations.at(self.next);
-        for acceptor in membership.quorums.acceptors() {
-            out.push(self.send(acceptor, AcceptorMessage::Confirm { ballot, round }));
-        }
-        if self.safe > Slot::FIRST {
-            for witness in membership.witnesses() {
-                out.push(self.send(witness, AcceptorMessage::Trim { below: self.safe }));
-            }
-        }
     }
 
     fn on_advanced(

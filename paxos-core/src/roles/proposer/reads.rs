@@ -2,13 +2,18 @@
 
 use std::time::Duration;
 
-use crate::base::ids::{Ballot, NodeId, Time};
+use crate::base::ids::{Ballot, NodeId, Slot, Time};
 use crate::protocol::effect::{Effect, Refusal};
 use crate::protocol::local::ReadLevel;
+use crate::protocol::message::AcceptorMessage;
 use crate::protocol::round_id::RoundId;
 use crate::roles::lease;
 
 use super::{Proposer, WaitingRead};
+
+/// Under load, a near quorum confirms several rounds in this time. Only the first one asks all
+/// acceptors. The others are *narrow*: they ask the quorum that has answered it first.
+const NARROW_TIME: Duration = Duration::from_millis(4);
 
 impl Proposer {
     /// Whether this leader holds a valid lease at `now`. To answer a read, take `now` from the
@@ -80,9 +85,42 @@ impl Proposer {
             (Some(sent), Some(spacing)) => sent.after(spacing),
             (Some(_), None) => return,
         };
-        leadership.rounds.due = leadership.rounds.due.min(due);
-        if due <= now {
+        let quorums = &self.configurations.at(self.next).quorums;
+        if due > now {
+            leadership.rounds.due = leadership.rounds.due.min(due);
+        } else if let Some(acceptors) = leadership.rounds.narrow(now, quorums) {
+            self.start_round(now, |acceptor| acceptors.contains(&acceptor), out);
+        } else {
             self.confirm(now, out);
+        }
+    }
+
+    /// Starts a `Confirm` round: asks all acceptors whether they have promised a higher ballot.
+    pub(super) fn confirm(&mut self, now: Time, out: &mut Vec<Effect>) {
+        let interval = self.confirm_interval();
+        let Some(leadership) = self.leadership.as_mut() else { return };
+        leadership.rounds.due = now.after(interval);
+        if self.timers.has_near_quorum {
+            leadership.rounds.allow_narrow_rounds(now.after(NARROW_TIME));
+        }
+        self.start_round(now, |_| true, out);
+        if self.safe > Slot::FIRST {
+            for witness in self.configurations.at(self.next).witnesses() {
+                out.push(self.send(witness, AcceptorMessage::Trim { below: self.safe }));
+            }
+        }
+    }
+
+    /// Whom a round asks does not matter for safety: other acceptors look as if it was lost.
+    fn start_round(&mut self, now: Time, asks: impl Fn(NodeId) -> bool, out: &mut Vec<Effect>) {
+        let reads = self.take_ready_reads();
+        let Some(leadership) = self.leadership.as_mut() else { return };
+        let number = leadership.rounds.start(now, self.next, &self.configurations, reads);
+        let RoundId(round) = RoundId::new(number, self.lease);
+        let ballot = leadership.ballot;
+        let acceptors = self.configurations.at(self.next).quorums.acceptors();
+        for acceptor in acceptors.filter(|acceptor| asks(*acceptor)) {
+            out.push(self.send(acceptor, AcceptorMessage::Confirm { ballot, round }));
         }
     }
 
@@ -99,7 +137,7 @@ impl Proposer {
     }
 
     /// The reads for the next `Confirm` round; `None` if this leader may not answer reads yet.
-    pub(super) fn take_ready_reads(&mut self) -> Option<Vec<u64>> {
+    fn take_ready_reads(&mut self) -> Option<Vec<u64>> {
         if !self.may_read() {
             return None;
         }
@@ -112,7 +150,7 @@ impl Proposer {
 
     /// The maximum interval between two `Confirm` rounds. It is at most a third of a lease, so that
     /// a lease is renewed in time even if one round is lost. `on_beat` has the one exception.
-    pub(super) fn confirm_interval(&self) -> Duration {
+    fn confirm_interval(&self) -> Duration {
         let lease = lease::held_duration(self.lease, self.configurations.at(self.next));
         let interval = self.options.confirm_every;
         if lease.is_zero() { interval } else { interval.min(lease / 3) }
