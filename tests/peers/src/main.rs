@@ -8,6 +8,7 @@
 
 mod counter;
 mod etcd;
+mod heartbeats;
 mod http;
 mod limit;
 mod load;
@@ -65,6 +66,9 @@ enum Command {
     /// Run a node of the practical limit; the benchmark calls this itself
     #[command(hide = true)]
     Limit(limit::Node),
+    /// Only exchange heartbeats, for `tests/peers/idle`
+    #[command(hide = true)]
+    Heartbeats(heartbeats::Node),
     /// Compare only in memory: the core with raft-rs and OmniPaxos, the actors with openraft
     Memory,
     /// Compare the throughput with larger commands and more clients
@@ -123,6 +127,7 @@ fn main() -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     match &line.command {
         Some(Command::Limit(node)) => runtime.block_on(node.run()),
+        Some(Command::Heartbeats(node)) => runtime.block_on(node.run()),
         Some(Command::Memory) => line.compare_in_memory(),
         Some(Command::Growth) => runtime.block_on(line.compare(&GROWTH)),
         Some(Command::Latency) => runtime.block_on(line.compare_latency()),

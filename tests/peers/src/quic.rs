@@ -66,11 +66,16 @@ fn bind(at: SocketAddr) -> anyhow::Result<UdpSocket> {
     Ok(socket)
 }
 
-pub async fn connect(folder: &Path, to: SocketAddr) -> anyhow::Result<(Endpoint, Connection)> {
+pub fn client_config(folder: &Path) -> anyhow::Result<ClientConfig> {
     let mut roots = RootCertStore::empty();
     roots.add(certificate(folder)?)?;
     let mut config = ClientConfig::with_root_certificates(Arc::new(roots))?;
     config.transport_config(transport());
+    Ok(config)
+}
+
+pub async fn connect(folder: &Path, to: SocketAddr) -> anyhow::Result<(Endpoint, Connection)> {
+    let config = client_config(folder)?;
     let socket = bind(address(0))?;
     let endpoint = Endpoint::new(EndpointConfig::default(), None, socket, Arc::new(TokioRuntime))?;
     let connection = endpoint.connect_with(config, to, "localhost")?.await?;
