@@ -52,6 +52,9 @@ fn hosts_wait_with_a_reason_and_then_form_grow_and_replace_a_disk() {
     assert_eq!(trust(), before);
 
     hosts.lose_disk(1);
+    let doctor = hosts.run(&["doctor"]);
+    assert!(doctor.stdout.contains("node 1"), "{}", doctor.stdout);
+    assert!(!doctor.stderr.contains("PAXOS_SETTINGS"), "no setting helps a node that is down");
     hosts.start(1);
     until("the founder has rejoined", || hosts.run(&["get", "hits", "--via", "1"]).ok());
     hosts.await_health();

@@ -72,6 +72,12 @@ impl Problem {
         self.text = format!("{}. {sentence}", self.text);
     }
 
+    /// Whether the remedy can be another cluster file, other settings or other certificates.
+    pub(super) fn is_about_configuration(&self) -> bool {
+        use Check::{Certificate, Elections, Lease, Loss, Placement, Settings, Timers};
+        matches!(self.check, Certificate | Elections | Lease | Loss | Placement | Settings | Timers)
+    }
+
     pub(super) fn is_about_data_of(&self, node: NodeId) -> bool {
         (self.check, self.node) == (Check::Data, Some(node.0))
     }

@@ -79,7 +79,7 @@ impl DoctorCommand {
         for problem in &problems {
             output.result(problem, problem)?;
         }
-        if self.common.uses_peers() && !problems.is_empty() {
+        if self.common.uses_peers() && problems.iter().any(Problem::is_about_configuration) {
             output.message(
                 "with PAXOS_PEERS, each node writes its cluster file from PAXOS_SETTINGS, and its \
                  certificates from PAXOS_SECRET and PAXOS_REVOKED: change those, and restart it",
