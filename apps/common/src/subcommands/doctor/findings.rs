@@ -74,8 +74,8 @@ impl Problem {
 
     /// Whether the remedy can be another cluster file, other settings or other certificates.
     pub(super) fn is_about_configuration(&self) -> bool {
-        use Check::{Certificate, Elections, Lease, Loss, Placement, Settings, Timers};
-        matches!(self.check, Certificate | Elections | Lease | Loss | Placement | Settings | Timers)
+        use Check::{Certificate, Elections, Lease, Placement, Settings, Timers};
+        matches!(self.check, Certificate | Elections | Lease | Placement | Settings | Timers)
     }
 
     pub(super) fn is_about_data_of(&self, node: NodeId) -> bool {
