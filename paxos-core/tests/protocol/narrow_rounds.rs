@@ -88,18 +88,34 @@ fn frequent_rounds_ask_the_quorum_that_answered_first_and_all_acceptors_every_4_
 }
 
 #[test]
-fn a_failure_in_that_quorum_delays_a_read_by_at_most_4_ms() {
+fn a_narrow_round_without_a_quorum_is_repeated_for_all_acceptors_after_4_ms() {
     let mut reader = Reader::after_a_read();
     assert_eq!(reader.read(1300), [1, 3]);
     assert!(!reader.answer(1400, &[1]));
-    assert_eq!(reader.leader.next_deadline(), Some(Time(5000)));
-    assert_eq!(reader.wait(5000), ALL);
-    assert!(reader.answer(5200, &[1, 2]));
+    assert_eq!(reader.leader.next_deadline(), Some(Time(5300)));
+    let narrow = reader.round;
+    assert_eq!(reader.wait(5300), ALL);
+    let wide = std::mem::replace(&mut reader.round, narrow);
+    // The late answer confirms the read, but does not make its node one of the quickest.
+    assert!(reader.answer(5350, &[3]));
+    reader.round = wide;
+    reader.answer(5400, &[1, 2, 3]);
+    assert_eq!(reader.read(5500), [1, 2]);
 }
 
 #[test]
-fn a_single_read_asks_all_acceptors_and_causes_no_further_round() {
+fn the_other_acceptor_can_complete_such_a_repeat() {
     let mut reader = Reader::after_a_read();
+    assert_eq!(reader.read(1300), [1, 3]);
+    assert_eq!(reader.wait(5300), ALL);
+    assert!(reader.answer(5500, &[1, 2]));
+}
+
+#[test]
+fn answered_rounds_cause_no_further_one_and_a_later_read_asks_all_acceptors() {
+    let mut reader = Reader::after_a_read();
+    assert_eq!(reader.read(1300), [1, 3]);
+    assert!(reader.answer(1500, &[1, 3]));
     assert_eq!(reader.wait(20_000), [0; 0]);
     assert_eq!(reader.read(20_000), ALL);
 }

@@ -12,7 +12,8 @@ use crate::roles::lease;
 use super::{Proposer, WaitingRead};
 
 /// Under load, a near quorum confirms several rounds in this time. Only the first one asks all
-/// acceptors. The others are *narrow*: they ask the quorum that has answered it first.
+/// acceptors. The others are *narrow*: they ask the quorum that has answered it first. If a
+/// narrow round stays open for this time, a node of that quorum may have failed, so all are asked.
 const NARROW_TIME: Duration = Duration::from_millis(4);
 
 impl Proposer {
@@ -90,6 +91,9 @@ impl Proposer {
             leadership.rounds.due = leadership.rounds.due.min(due);
         } else if let Some(acceptors) = leadership.rounds.narrow(now, quorums) {
             self.start_round(now, |acceptor| acceptors.contains(&acceptor), out);
+            if let Some(leadership) = &mut self.leadership {
+                leadership.rounds.widen_at(now.after(NARROW_TIME));
+            }
         } else {
             self.confirm(now, out);
         }
