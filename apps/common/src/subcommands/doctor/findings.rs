@@ -72,10 +72,10 @@ impl Problem {
         self.text = format!("{}. {sentence}", self.text);
     }
 
-    /// Whether the remedy can be another cluster file, other settings or other certificates.
+    /// Whether the remedy is another cluster file, other settings or other certificates.
     pub(super) fn is_about_configuration(&self) -> bool {
-        use Check::{Certificate, Elections, Lease, Placement, Settings, Timers};
-        matches!(self.check, Certificate | Elections | Lease | Placement | Settings | Timers)
+        self.check == Check::Certificate
+            || ["cluster file", "settings.toml"].iter().any(|file| self.text.contains(file))
     }
 
     pub(super) fn is_about_data_of(&self, node: NodeId) -> bool {

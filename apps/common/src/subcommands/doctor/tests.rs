@@ -72,6 +72,10 @@ impl ClusterSurvey {
         let found: Vec<_> = problems_of_survey(self).iter().map(ToString::to_string).collect();
         assert_eq!(found.len(), texts.len(), "{found:#?}");
         assert!(found.iter().zip(texts).all(|(line, text)| line.contains(text)), "{found:#?}");
+        for (problem, text) in problems_of_survey(self).iter().zip(texts) {
+            let advises_a_setting = text.contains("set `");
+            assert!(!advises_a_setting || problem.is_about_configuration(), "{problem}");
+        }
     }
 }
 
