@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use paxos_core::{Ballot, NodeId, Time};
+use paxos_core::{Ballot, Configurations, NodeId, Time};
 
 /// The quality of a date that a process has received or read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -19,6 +19,7 @@ pub enum Reading {
 #[derive(Debug, Default)]
 pub struct Dates {
     readings: BTreeMap<NodeId, Reading>,
+    members: Vec<NodeId>,
 }
 
 impl Dates {
@@ -27,9 +28,14 @@ impl Dates {
         self.readings.insert(node, reading);
     }
 
-    /// The process forgets all other nodes.
+    /// The process learns its memberships.
+    pub fn set_members(&mut self, configurations: &Configurations) {
+        self.members = configurations.newest().1.members.keys().copied().collect();
+    }
+
+    /// The process forgets all nodes but these and its members.
     pub fn retain(&mut self, nodes: &[NodeId]) {
-        self.readings.retain(|node, _| nodes.contains(node));
+        self.readings.retain(|node, _| nodes.contains(node) || self.members.contains(node));
     }
 
     /// The process announces a date. If most clocks that it knows are right, the date lags the

@@ -192,9 +192,12 @@ impl Running {
             newest.iter().for_each(|_| divergence.on_snapshot(replica.state_digest()));
         }
         let members = membership_status.clone();
+        let members = members.unwrap_or(MembershipStatus { configurations, settled: true });
+        let mut dates = Dates::default();
+        dates.set_members(&members.configurations);
         let upkeep = Upkeep::new(
             host.upkeep_options(incarnation, plan),
-            members.unwrap_or(MembershipStatus { configurations, settled: true }),
+            members,
             divergence,
             hosted.learns.then(|| ReplicaSummary::of(replica)),
         );
@@ -230,7 +233,7 @@ impl Running {
             upkeep_driver: UpkeepDriver::default(),
             forks,
             has_extensions: host.release > FrameworkVersion::V1,
-            dates: Dates::default(),
+            dates,
             date_lag: DateLag::default(),
             gateway_leader: None,
             leader_reports: LeaderReports::default(),

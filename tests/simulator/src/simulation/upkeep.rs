@@ -137,6 +137,9 @@ impl World<'_> {
         readings.is_log_full = running.full;
         readings.service_call = running.busy.then_some(running.slow_calls);
         readings.has_stopped = running.forks.has_stopped(node);
+        if let UpkeepInput::Members(members) = &input {
+            running.dates.set_members(&members.configurations);
+        }
         let mut effects = Vec::new();
         self.bug.upkeep(&mut running.upkeep, readings, input, &mut effects);
 
