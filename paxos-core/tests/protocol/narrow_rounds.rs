@@ -27,7 +27,7 @@ impl Reader {
         Reader { leader, round: 0 }
     }
 
-    /// A near leader, whose round at 1 ms was completed by node 3.
+    /// A leader with near peers. Node 3 has completed its round at 1 ms.
     fn after_a_read() -> Self {
         let mut reader = Reader::new(Duration::from_micros(200));
         assert_eq!(reader.read(1000), ALL);

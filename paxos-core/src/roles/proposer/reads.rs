@@ -115,7 +115,7 @@ impl Proposer {
         }
     }
 
-    /// Whom a round asks does not matter for safety: other acceptors look as if it was lost.
+    /// Leaving out an acceptor is safe: it has the same effect as a lost message.
     fn start_round(&mut self, now: Time, asks: impl Fn(NodeId) -> bool, out: &mut Vec<Effect>) {
         let reads = self.take_ready_reads();
         let Some(leadership) = self.leadership.as_mut() else { return };
