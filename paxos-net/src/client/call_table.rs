@@ -1,7 +1,8 @@
 //! The calls that wait for their responses on one connection.
 //!
 //! With many calls in flight, cache misses determine the cost of each. So the calls of a connection
-//! lie side by side in one table, and a call allocates nothing.
+//! lie side by side in one table, and a call allocates nothing. Most calls need no timer either:
+//! the task of the connection wakes a call before its deadline, see [`CallTable::on_sleep`].
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
@@ -13,7 +14,9 @@ use parking_lot::{Mutex, MutexGuard};
 use paxos_core::{NodeId, Operation, Slot};
 use rustc_hash::FxHashMap;
 use slab::Slab;
+use tokio::runtime::{Handle, Id as RuntimeId};
 use tokio::sync::oneshot;
+use tokio::time::{Instant, timeout_at};
 
 use super::error::NoResponse;
 use crate::wire::extension::ExtendedResponse;
@@ -62,6 +65,8 @@ struct Waiting {
     closed: Option<String>,
     /// The connection has ended although neither side has closed it.
     is_broken: bool,
+    /// When the task of the connection wakes up next, and on which runtime.
+    next_check: Option<(Instant, RuntimeId)>,
 }
 
 #[derive(Default)]
@@ -74,6 +79,8 @@ struct WaitingCall {
     /// The node has fallen silent, and the call has not reacted yet.
     should_move: bool,
     may_be_held: bool,
+    /// The deadline of a call that waits without a timer.
+    untimed_until: Option<Instant>,
 }
 
 /// Removes an extended call from the table when its future is dropped.
@@ -170,6 +177,20 @@ impl CallTable {
         }
     }
 
+    /// The task of the connection sleeps until `end`. Wakes the calls whose deadline is no later,
+    /// so that they start a timer of their own.
+    pub(super) fn on_sleep(&self, end: Instant) {
+        let mut waiting = self.waiting.lock();
+        waiting.next_check = Some((end, Handle::current().id()));
+        let mut wakers = Vec::new();
+        for (_, call) in &mut waiting.calls {
+            if call.untimed_until.take_if(|deadline| *deadline <= end).is_some() {
+                wakers.extend(call.waker.take());
+            }
+        }
+        wake(waiting, wakers);
+    }
+
     pub(super) fn is_silent(&self) -> bool {
         self.waiting.lock().silent
     }
@@ -238,6 +259,19 @@ fn wake(waiting: MutexGuard<'_, Waiting>, wakers: impl IntoIterator<Item = Waker
 }
 
 impl Waiting {
+    /// Whether the task of the connection runs again before a deadline. A task on another runtime
+    /// does not count, because a program may block or end that runtime.
+    fn is_checked_before(&self, deadline: Instant) -> bool {
+        self.next_check.is_some_and(|(check, runtime)| {
+            check < deadline && Handle::try_current().is_ok_and(|own| own.id() == runtime)
+        })
+    }
+
+    fn is_ready(&self, key: usize) -> bool {
+        let call = &self.calls[key];
+        call.response.is_some() || call.should_move || self.closed.is_some()
+    }
+
     /// The error for a call that was sent on a connection that has ended.
     fn lost(&self) -> NoResponse {
         NoResponse::Lost(self.closed.clone().unwrap_or_default())
@@ -269,8 +303,15 @@ impl SentCall {
     }
 
     /// Waits until [`Self::response_unless_silent`] would return at once.
-    pub(crate) fn ready(&mut self) -> impl Future<Output = ()> {
+    fn ready(&mut self) -> impl Future<Output = ()> {
         poll_fn(move |context| self.poll_ready(context))
+    }
+
+    /// Waits until [`Self::response_unless_silent`] would return at once, or until the deadline.
+    pub(crate) async fn ready_by(&mut self, deadline: Instant) {
+        if !poll_fn(|context| self.poll_without_timer(context, deadline)).await {
+            timeout_at(deadline, self.ready()).await.ok();
+        }
     }
 
     /// Takes the response if it has arrived and matches.
@@ -282,10 +323,24 @@ impl SentCall {
 
     fn poll_ready(&self, context: &Context<'_>) -> Poll<()> {
         let waiting = &mut *self.table.waiting.lock();
-        let call = &mut waiting.calls[self.key];
-        if call.response.is_some() || call.should_move || waiting.closed.is_some() {
+        if waiting.is_ready(self.key) {
             return Poll::Ready(());
         }
+        waiting.calls[self.key].waker = Some(context.waker().clone());
+        Poll::Pending
+    }
+
+    /// Like [`Self::poll_ready`], but ends with `false` as soon as the call needs a timer.
+    fn poll_without_timer(&self, context: &Context<'_>, deadline: Instant) -> Poll<bool> {
+        let waiting = &mut *self.table.waiting.lock();
+        if waiting.is_ready(self.key) {
+            return Poll::Ready(true);
+        }
+        if !waiting.is_checked_before(deadline) {
+            return Poll::Ready(false);
+        }
+        let call = &mut waiting.calls[self.key];
+        call.untimed_until = Some(deadline);
         call.waker = Some(context.waker().clone());
         Poll::Pending
     }
@@ -307,9 +362,15 @@ impl Drop for SentExtendedCall<'_> {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use futures_util::FutureExt;
+    use tokio::time::{sleep_until, timeout};
 
     use super::*;
+
+    const SECOND: Duration = Duration::from_secs(1);
+    const HOUR: Duration = Duration::from_hours(1);
 
     fn pong(id: u64) -> ClientResponse {
         ClientResponse { id, leader: None, response: Response::Pong }
@@ -350,6 +411,41 @@ mod tests {
             assert_eq!([moves.ready().now_or_never(), stays.ready().now_or_never()], [None; 2]);
             assert!(table.end_silence());
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_call_starts_its_timer_in_the_last_sleep_before_its_deadline() {
+        let table = CallTable::new(Arc::default());
+        let start = Instant::now();
+        let deadline = start + 5 * SECOND / 2;
+        let mut call = table.register(1, true, false).unwrap();
+        table.on_sleep(start + SECOND);
+        let waiting = tokio::spawn(async move {
+            call.ready_by(deadline).await;
+            Instant::now()
+        });
+        for (second, untimed_until) in [(1, Some(deadline)), (2, None)] {
+            sleep_until(start + second * SECOND).await;
+            table.on_sleep(start + (second + 1) * SECOND);
+            assert_eq!(table.waiting.lock().calls[0].untimed_until, untimed_until);
+        }
+        assert_eq!(timeout(HOUR, waiting).await.unwrap().unwrap(), deadline);
+    }
+
+    #[test]
+    fn a_call_keeps_its_deadline_while_the_runtime_of_its_connection_does_not_run() {
+        let [of_connection, of_call] = [(); 2].map(|()| {
+            let mut runtime = tokio::runtime::Builder::new_current_thread();
+            runtime.enable_time().start_paused(true).build().unwrap()
+        });
+        let table = CallTable::new(Arc::default());
+        of_connection.block_on(async { table.on_sleep(Instant::now() + SECOND) });
+        of_call.block_on(async {
+            let deadline = Instant::now() + HOUR;
+            let mut call = table.register(1, true, false).unwrap();
+            timeout(2 * HOUR, call.ready_by(deadline)).await.unwrap();
+            assert_eq!(Instant::now(), deadline);
+        });
     }
 
     #[test]

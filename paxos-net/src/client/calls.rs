@@ -123,7 +123,7 @@ impl Client {
     pub(super) async fn ask(&self, call: &Call, deadline: Instant) -> CallResult {
         let mut first = self.send_at_once(call, deadline);
         if let Some(attempt) = &mut first {
-            timeout_at(deadline, attempt.sent.ready()).await.ok();
+            attempt.sent.ready_by(deadline).await;
             if let Some(response) = self.take_success(call, attempt) {
                 return Ok((response, None));
             }

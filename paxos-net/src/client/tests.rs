@@ -90,12 +90,17 @@ fn node(service: Arc<StoringService>) -> (Endpoint, DialConfig) {
 }
 
 fn node_and_client(connections: usize) -> (Arc<StoringService>, Endpoint, Client) {
+    node_and_client_with(|config| ClientConfig { connections, patience: config.timeout, ..config })
+}
+
+fn node_and_client_with(
+    change: impl FnOnce(ClientConfig) -> ClientConfig,
+) -> (Arc<StoringService>, Endpoint, Client) {
     let service = Arc::new(StoringService::default());
     let (endpoint, ada) = node_and_credentials(service.clone());
     let nodes = [(NodeId(1), endpoint.local_addr().unwrap().to_string())].into();
     let timeout = Duration::from_secs(30);
-    let config = ClientConfig::new(CLUSTER, nodes, ada);
-    let config = ClientConfig { connections, timeout, patience: timeout, ..config };
+    let config = change(ClientConfig { timeout, ..ClientConfig::new(CLUSTER, nodes, ada) });
     (service, endpoint, Client::new(config).unwrap())
 }
 
@@ -232,6 +237,19 @@ async fn a_client_that_is_closed_during_a_first_attempt_reports_an_unknown_outco
         client.close_now();
     };
     let (result, ()) = tokio::join!(client.execute_in(SessionId(1), 2, Bytes::new()), close);
+    assert!(matches!(result, Err(ClientError::Unknown { sequence: 2, .. })), "{result:?}");
+}
+
+#[tokio::test]
+async fn a_call_that_a_live_node_never_answers_ends_at_its_deadline() {
+    let patience = Duration::from_millis(200);
+    let (service, _endpoint, client) =
+        node_and_client_with(|config| ClientConfig { patience, ..config });
+    service.answer_command(&client).await;
+    // The connection checks its calls several times before the deadline.
+    let hasty = client.clone().with_timeout(4 * patience);
+    let call = hasty.execute_in(SessionId(1), 2, Bytes::new());
+    let result = tokio::time::timeout(client.timeout(), call).await.unwrap();
     assert!(matches!(result, Err(ClientError::Unknown { sequence: 2, .. })), "{result:?}");
 }
 

@@ -445,7 +445,7 @@ impl QuicConnection {
         loop {
             let (expects_packets, interval) = self.next_check(link.distance());
             let start = Instant::now();
-            sleep(interval).await;
+            self.sleep(interval).await;
             // While this program was suspended, it could not receive packets.
             let was_suspended = start.elapsed() > interval + self.patience;
             let now = received();
@@ -469,7 +469,7 @@ impl QuicConnection {
             }
             let silent_after = self.patience.max(2 * link.round_trip + link.timeout());
             if unanswered >= self.patience / 2 && silence >= silent_after {
-                sleep(LATE_PACKETS_TIME).await;
+                self.sleep(LATE_PACKETS_TIME).await;
                 if received() == before {
                     self.calls.begin_silence();
                 }
@@ -478,6 +478,14 @@ impl QuicConnection {
             // If the queue is full, the node must acknowledge other packets.
             self.outbox.push(self.codec, &[ping], CLIENT_FRAME_MAX).ok();
         }
+    }
+
+    /// Invariant: [`Self::detect_silence`] waits only here, because calls rely on it for their
+    /// deadlines.
+    async fn sleep(&self, duration: Duration) {
+        let sleep = sleep(duration);
+        self.calls.on_sleep(sleep.deadline());
+        sleep.await;
     }
 
     /// Whether packets should arrive, and when to check it.
