@@ -6,8 +6,9 @@ use std::{fs, io};
 
 use fjall::Readable;
 
+use crate::changes::Changes;
 use crate::files::TreeShape;
-use crate::layers::{Changes, Layers, failed};
+use crate::layers::{Layers, failed};
 use crate::stored_keys::stored_key;
 
 /// Keeps the count across a restart. It is only a hint, so it needs no sync.
@@ -100,6 +101,7 @@ pub(crate) fn deleted_by(changes: &Changes, tree: &Layers) -> io::Result<u64> {
         if value.is_some() && index % step != 0 {
             continue;
         }
+        let key = key.bytes();
         let old = tree.snapshot.size_of(&tree.keyspace, stored_key(key)).map_err(failed)?;
         match (old, value) {
             (None, _) => {}

@@ -17,8 +17,9 @@ use fjall::config::PartitioningPolicy;
 use fjall::{AbstractTree, Database, Keyspace, KeyspaceCreateOptions, SeqNo, Slice};
 use parking_lot::{Mutex, RwLock};
 
+use crate::changes::{Changes, read_ahead};
 use crate::interruption::Interruption;
-use crate::layers::{Changes, Layers, failed};
+use crate::layers::{Layers, failed};
 use crate::pacing::CompactionPace;
 use crate::stored_keys::{APPLIED_POSITION, are_unordered, stored_key, stored_value};
 use crate::system;
@@ -220,11 +221,10 @@ impl TreeFiles {
         if let Some(applied_position) = &batch.applied_position {
             write(APPLIED_POSITION.into(), Some(applied_position.clone()))?;
         }
-        let mut entries = batch.changes.iter().peekable();
+        let mut entries = read_ahead(&batch.changes).peekable();
         let mut neighbours = Vec::new();
         while let Some((key, value)) = entries.next() {
-            neighbours
-                .push((stored_key(key), value.as_ref().map(|value| stored_value(key, value))));
+            neighbours.push((stored_key(key), value.map(|value| stored_value(key, value))));
             if entries.peek().is_none_or(|(next, _)| !are_unordered(key, next)) {
                 neighbours.sort_unstable();
                 neighbours.drain(..).try_for_each(|(key, value)| write(key, value))?;

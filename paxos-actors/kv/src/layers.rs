@@ -9,13 +9,11 @@ use std::sync::Arc;
 use fjall::{Keyspace, Readable, Slice, Snapshot};
 use paxos_actors::database::DatabaseDamage;
 
+use crate::changes::{ChangedKey, Changes};
 use crate::stored_keys::{are_unordered, entry_of, is_long, stored_key, stored_range};
 
 /// Long keys with the same beginning are sorted in rounds of this many bytes.
 const SORTED_BYTES_MAX: usize = 16 << 20;
-
-/// New values, and `None` for deleted keys. A clone shares the nodes of the map.
-pub(crate) type Changes = imbl::OrdMap<Slice, Option<Slice>>;
 
 pub(crate) type KeyRange = (Bound<Slice>, Bound<Slice>);
 
@@ -55,7 +53,8 @@ struct TreeEntries<'a> {
 
 impl LayeredState {
     pub(crate) fn get(&self, key: &[u8]) -> io::Result<Option<Slice>> {
-        if let Some(value) = self.in_memory().find_map(|changes| changes.get(key)) {
+        let changed = ChangedKey::new(key.into());
+        if let Some(value) = self.in_memory().find_map(|changes| changes.get(&changed)) {
             return Ok(value.clone());
         }
         let OlderEntries::OnDisk(layers) = &self.below else { return Ok(None) };
@@ -74,8 +73,9 @@ impl LayeredState {
         let mut sources: Vec<Source<'_>> = Vec::new();
         if !is_empty(&range) {
             for changes in self.in_memory() {
-                let entries = changes.range(range.clone());
-                sources.push(source(entries.map(|(key, value)| Ok((key.clone(), value.clone())))));
+                let entries = changes.range::<_, Slice>(range.clone());
+                let entries = entries.map(|(key, value)| Ok((key.bytes().clone(), value.clone())));
+                sources.push(source(entries));
             }
             if let OlderEntries::OnDisk(layers) = &self.below {
                 let entries = TreeEntries { layers, range, stored: None, sorted: BTreeMap::new() };

@@ -36,6 +36,7 @@
 
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
+mod changes;
 mod deleted_bytes;
 mod export;
 mod files;

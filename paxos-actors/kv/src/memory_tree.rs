@@ -5,8 +5,9 @@ use std::io;
 use parking_lot::Mutex;
 use paxos_actors::database::SyncCallback;
 
+use crate::changes::Changes;
 use crate::files::ChangeBatch;
-use crate::layers::{Changes, OlderEntries};
+use crate::layers::OlderEntries;
 use crate::tree::AnyTree;
 
 /// It outlives its store in a simulated crash, so a batch counts as durable at once.
@@ -59,7 +60,9 @@ impl AnyTree for MemoryTree {
     fn bytes(&self) -> u64 {
         let merged = self.0.lock();
         let entries = merged.entries.iter();
-        entries.filter_map(|(key, value)| Some((key.len() + value.as_ref()?.len()) as u64)).sum()
+        entries
+            .filter_map(|(key, value)| Some((key.bytes().len() + value.as_ref()?.len()) as u64))
+            .sum()
     }
 
     fn takes_deletions(&self, _: u64) -> bool {

@@ -15,9 +15,10 @@ use paxos_actors::{
     Access, AccessContext, Context, DiskStateMachine, Encoding, ServiceRefusal, Time,
 };
 
+use crate::changes::{ChangedKey, Changes};
 use crate::export::{KvView, read_entry};
 use crate::files::ChangeBatch;
-use crate::layers::{Changes, LayeredState};
+use crate::layers::LayeredState;
 use crate::memory_tree::MemoryTree;
 use crate::reader::KvReader;
 use crate::service::KvService;
@@ -349,7 +350,7 @@ impl<S: KvService> DiskStateMachine for KvStore<S> {
 
     fn import(&mut self, _version: u32, from: &mut dyn BufRead) -> io::Result<()> {
         while let Some((key, value)) = read_entry(from)? {
-            let replaced = self.changes.insert(key.clone(), Some(value.clone()));
+            let replaced = self.changes.insert(ChangedKey::new(key.clone()), Some(value.clone()));
             self.count(&KeyWrite { key, value: Some(value), replaced });
             self.freeze_if_large()?;
         }

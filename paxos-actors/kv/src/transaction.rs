@@ -6,7 +6,7 @@ use fjall::Slice;
 use paxos_actors::{Encoding, ServiceRefusal};
 use serde::Serialize;
 
-use crate::layers::Changes;
+use crate::changes::{ChangedKey, Changes};
 use crate::reader::KvReader;
 
 /// The most bytes of a key.
@@ -77,7 +77,7 @@ impl KvTransaction {
         let changes = &mut self.reader.state.changes;
         for KeyWrite { key, replaced, .. } in self.writes.drain(..).rev() {
             match replaced {
-                Some(value) => changes.insert(key, value),
+                Some(value) => changes.insert(ChangedKey::new(key), value),
                 None => changes.remove(&key),
             };
         }
@@ -89,7 +89,8 @@ impl KvTransaction {
 
     fn write(&mut self, key: &[u8], value: Option<Slice>) {
         let key = Slice::from(key);
-        let replaced = self.reader.state.changes.insert(key.clone(), value.clone());
+        let changes = &mut self.reader.state.changes;
+        let replaced = changes.insert(ChangedKey::new(key.clone()), value.clone());
         self.writes.push(KeyWrite { key, value, replaced });
     }
 }

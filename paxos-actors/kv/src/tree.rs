@@ -13,9 +13,10 @@ use parking_lot::{Condvar, Mutex, MutexGuard};
 use paxos_actors::database::SyncCallback;
 use paxos_actors::internal::StoreDiskError;
 
+use crate::changes::Changes;
 use crate::deleted_bytes::{DeletedBytes, NOTABLE_BYTES, deleted_by};
 use crate::files::{ChangeBatch, TreeFiles, TreeShape};
-use crate::layers::{Changes, Layers, OlderEntries, failed};
+use crate::layers::{Layers, OlderEntries, failed};
 use crate::stored_keys::APPLIED_POSITION;
 use crate::system;
 
