@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use paxos_core::{
-    AcceptorMessage, Effect, ExtendedInput, Input, LinkMeasurement, LocalMessage, Message, NodeId,
-    Proposer, ProposerMessage, ProposerOptions, ReadLevel, Role, Slot, Time,
+    AcceptorMessage, Configurations, Effect, ExtendedInput, Input, LinkMeasurement, LocalMessage,
+    Message, NodeId, Proposer, ProposerMessage, ProposerOptions, ReadLevel, Role, Slot, Time,
 };
 
-use crate::support::{advance, leader, receive};
+use crate::support::{advance, leader, receive, voters};
 
 const ALL: [u64; 3] = [1, 2, 3];
 
@@ -18,13 +18,18 @@ struct Reader {
 }
 
 impl Reader {
-    fn new(round_trip: Duration) -> Self {
+    fn without_measurements() -> Self {
         let mut leader = leader(ProposerOptions::default());
         advance(&mut leader, 35, 3, 500);
+        Reader { leader, round: 0 }
+    }
+
+    fn new(round_trip: Duration) -> Self {
+        let mut reader = Reader::without_measurements();
         let link = LinkMeasurement::of_round_trip(round_trip);
         let links = [2, 3].map(|node| (NodeId(node), link)).into_iter().collect();
-        leader.handle_extended(Time(40), &ExtendedInput::Measured(links), &mut Vec::new());
-        Reader { leader, round: 0 }
+        reader.leader.handle_extended(Time(40), &ExtendedInput::Measured(links), &mut Vec::new());
+        reader
     }
 
     /// A leader with near peers. Node 3 has completed its round at 1 ms.
@@ -121,9 +126,21 @@ fn answered_rounds_cause_no_further_one_and_a_later_read_asks_all_acceptors() {
 }
 
 #[test]
-fn with_a_far_quorum_each_round_asks_all_acceptors() {
-    let mut reader = Reader::new(Duration::from_millis(200));
-    assert_eq!(reader.read(1000), ALL);
-    assert!(reader.answer(1200, &[1, 3]));
-    assert_eq!(reader.read(1300), ALL);
+fn with_a_far_or_unmeasured_quorum_each_round_asks_all_acceptors() {
+    for mut reader in [Reader::new(Duration::from_millis(200)), Reader::without_measurements()] {
+        assert_eq!(reader.read(1000), ALL);
+        assert!(reader.answer(1200, &[1, 3]));
+        assert_eq!(reader.read(1300), ALL);
+    }
+}
+
+#[test]
+fn a_round_asks_all_acceptors_if_the_quickest_ones_are_no_quorum_of_a_new_membership() {
+    let mut reader = Reader::after_a_read();
+    let configurations = Configurations::genesis(voters(3).without(NodeId(3)).unwrap());
+    let advanced = LocalMessage::Advanced { next: Slot(4), configurations, clock: Time(500) };
+    receive(&mut reader.leader, 1250, 1, Message::Local(advanced));
+    assert_eq!(reader.read(1300), [1, 2]);
+    assert!(!reader.answer(1400, &[1, 3]));
+    assert!(reader.answer(1500, &[2]));
 }
