@@ -1,10 +1,11 @@
-//! Lets `cargo test` run each scenario once, and `.ci/run` with all its seeds, stores and sizes.
+//! Lets `cargo test` run each scenario once, and `.ci/run --full` with all its seeds, stores and
+//! sizes.
 
 #![allow(dead_code, reason = "some test programs use only one of the functions")]
 
 use std::env;
 
-/// With this variable, tests run all their repetitions. `.ci/run` sets it.
+/// With this variable, tests run all their repetitions. `.ci/run --full` sets it.
 const VARIABLE: &str = "PAXOS_TEST_REPETITIONS";
 
 /// The first of these cases, or all of them in a full run: see [`short_or_full`].

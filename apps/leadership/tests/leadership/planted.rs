@@ -70,7 +70,7 @@ fn report(fault: Fault, network: &str) -> String {
 }
 
 #[test]
-#[ignore = "slow: .ci/run 'slow tests'"]
+#[ignore = "slow: .ci/run 'long sweeps'"]
 fn a_detector_that_misses_heartbeats_makes_more_mistakes() {
     let page = report(Fault::Forgetful, "--network one-rack");
     let (answers, _) = page.split_once("<h2>").unwrap();
@@ -80,7 +80,7 @@ fn a_detector_that_misses_heartbeats_makes_more_mistakes() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run 'slow tests'"]
+#[ignore = "slow: .ci/run 'long sweeps'"]
 fn a_detector_that_suspects_no_peer_gets_warnings_and_does_not_win() {
     let page = report(Fault::Trusting, "--network one-rack");
     let (answers, _) = page.split_once("<h2>").unwrap();
@@ -95,7 +95,7 @@ fn a_detector_that_suspects_no_peer_gets_warnings_and_does_not_win() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run 'slow tests'"]
+#[ignore = "slow: .ci/run 'long sweeps'"]
 fn a_step_of_the_curve_at_the_common_detection_time_names_no_loser() {
     let page = report(Fault::Hasty, "--rtt 2ms --jitter 0 --loss 30%");
     let (answers, _) = page.split_once("<h2>").unwrap();
