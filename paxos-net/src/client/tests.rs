@@ -248,8 +248,9 @@ async fn a_call_that_a_live_node_never_answers_ends_at_its_deadline() {
     service.answer_command(&client).await;
     // The connection checks its calls several times before the deadline.
     let hasty = client.clone().with_timeout(4 * patience);
-    let call = hasty.execute_in(SessionId(1), 2, Bytes::new());
-    let result = tokio::time::timeout(client.timeout(), call).await.unwrap();
+    // In a task of its own, the timer of this test cannot wake the call.
+    let call = tokio::spawn(async move { hasty.execute_in(SessionId(1), 2, Bytes::new()).await });
+    let result = tokio::time::timeout(client.timeout(), call).await.unwrap().unwrap();
     assert!(matches!(result, Err(ClientError::Unknown { sequence: 2, .. })), "{result:?}");
 }
 
