@@ -2,13 +2,14 @@
 //!
 //! With many calls in flight, cache misses determine the cost of each. So the calls of a connection
 //! lie side by side in one table, and a call allocates nothing. Most calls need no timer either:
-//! the task of the connection wakes a call before its deadline, see [`CallTable::on_sleep`].
+//! the task of the connection wakes a call before its deadline, see [`DeadlineWatch`].
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll, Waker};
+use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
 use paxos_core::{NodeId, Operation, Slot};
@@ -16,7 +17,7 @@ use rustc_hash::FxHashMap;
 use slab::Slab;
 use tokio::runtime::{Handle, Id as RuntimeId};
 use tokio::sync::oneshot;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
 
 use super::error::NoResponse;
 use crate::wire::extension::ExtendedResponse;
@@ -42,6 +43,10 @@ pub(crate) struct SentCall {
     table: Arc<CallTable>,
     key: usize,
 }
+
+/// Lets calls wait without a timer while the task of their connection sleeps through it. When it is
+/// dropped, with that task or earlier, all calls start their own timers.
+pub(super) struct DeadlineWatch<'a>(pub(super) &'a CallTable);
 
 /// What a connection expects from its node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -177,20 +182,6 @@ impl CallTable {
         }
     }
 
-    /// The task of the connection sleeps until `end`. Wakes the calls whose deadline is no later,
-    /// so that they start a timer of their own.
-    pub(super) fn on_sleep(&self, end: Instant) {
-        let mut waiting = self.waiting.lock();
-        waiting.next_check = Some((end, Handle::current().id()));
-        let mut wakers = Vec::new();
-        for (_, call) in &mut waiting.calls {
-            if call.untimed_until.take_if(|deadline| *deadline <= end).is_some() {
-                wakers.extend(call.waker.take());
-            }
-        }
-        wake(waiting, wakers);
-    }
-
     pub(super) fn is_silent(&self) -> bool {
         self.waiting.lock().silent
     }
@@ -255,6 +246,34 @@ fn wake(waiting: MutexGuard<'_, Waiting>, wakers: impl IntoIterator<Item = Waker
     drop(waiting);
     for waker in wakers {
         waker.wake();
+    }
+}
+
+impl DeadlineWatch<'_> {
+    /// Sleeps. The calls whose deadline is within that time start their timers first.
+    pub(super) async fn sleep(&self, duration: Duration) {
+        let sleep = sleep(duration);
+        self.set_next_check(Some(sleep.deadline()));
+        sleep.await;
+    }
+
+    fn set_next_check(&self, check: Option<Instant>) {
+        let mut waiting = self.0.waiting.lock();
+        waiting.next_check = check.map(|check| (check, Handle::current().id()));
+        let needs_timer = |deadline: &mut Instant| check.is_none_or(|check| *deadline <= check);
+        let mut wakers = Vec::new();
+        for (_, call) in &mut waiting.calls {
+            if call.untimed_until.take_if(needs_timer).is_some() {
+                wakers.extend(call.waker.take());
+            }
+        }
+        wake(waiting, wakers);
+    }
+}
+
+impl Drop for DeadlineWatch<'_> {
+    fn drop(&mut self) {
+        self.set_next_check(None);
     }
 }
 
@@ -362,10 +381,9 @@ impl Drop for SentExtendedCall<'_> {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use futures_util::FutureExt;
-    use tokio::time::{sleep_until, timeout};
+    use tokio::task::JoinHandle;
+    use tokio::time::timeout;
 
     use super::*;
 
@@ -413,23 +431,40 @@ mod tests {
         }
     }
 
+    /// A call without a response, in a task of its own. The task returns when the call has ended.
+    fn wait_until(table: &Arc<CallTable>, deadline: Instant) -> JoinHandle<Instant> {
+        let mut call = table.register(table.next_id(), true, false).unwrap();
+        tokio::spawn(async move {
+            call.ready_by(deadline).await;
+            Instant::now()
+        })
+    }
+
     #[tokio::test(start_paused = true)]
     async fn a_call_starts_its_timer_in_the_last_sleep_before_its_deadline() {
         let table = CallTable::new(Arc::default());
-        let start = Instant::now();
-        let deadline = start + 5 * SECOND / 2;
-        let mut call = table.register(1, true, false).unwrap();
-        table.on_sleep(start + SECOND);
-        let waiting = tokio::spawn(async move {
-            call.ready_by(deadline).await;
-            Instant::now()
-        });
-        for (second, untimed_until) in [(1, Some(deadline)), (2, None)] {
-            sleep_until(start + second * SECOND).await;
-            table.on_sleep(start + (second + 1) * SECOND);
-            assert_eq!(table.waiting.lock().calls[0].untimed_until, untimed_until);
+        let watch = DeadlineWatch(&table);
+        let deadline = Instant::now() + 5 * SECOND / 2;
+        let call = wait_until(&table, deadline);
+        for _ in 0..2 {
+            watch.sleep(SECOND).await;
+            assert_eq!(table.waiting.lock().calls[0].untimed_until, Some(deadline));
         }
-        assert_eq!(timeout(HOUR, waiting).await.unwrap().unwrap(), deadline);
+        watch.sleep(HOUR).await;
+        assert_eq!(timeout(HOUR, call).await.unwrap().unwrap(), deadline);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn calls_keep_their_deadlines_after_the_watch_has_ended() {
+        let table = CallTable::new(Arc::default());
+        let watch = DeadlineWatch(&table);
+        let deadline = Instant::now() + 5 * SECOND;
+        let earlier = wait_until(&table, deadline);
+        watch.sleep(SECOND).await;
+        drop(watch);
+        for call in [earlier, wait_until(&table, deadline)] {
+            assert_eq!(timeout(HOUR, call).await.unwrap().unwrap(), deadline);
+        }
     }
 
     #[test]
@@ -439,7 +474,8 @@ mod tests {
             runtime.enable_time().start_paused(true).build().unwrap()
         });
         let table = CallTable::new(Arc::default());
-        of_connection.block_on(async { table.on_sleep(Instant::now() + SECOND) });
+        let watch = DeadlineWatch(&table);
+        of_connection.block_on(watch.sleep(SECOND));
         of_call.block_on(async {
             let deadline = Instant::now() + HOUR;
             let mut call = table.register(1, true, false).unwrap();

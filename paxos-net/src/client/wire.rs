@@ -10,9 +10,9 @@ use quinn::{Connection, SendStream};
 use serde::Serialize;
 use tokio::sync::{Notify, Semaphore};
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 
-use super::call_table::{CallTable, Expected, LatestAddresses, SentCall};
+use super::call_table::{CallTable, DeadlineWatch, Expected, LatestAddresses, SentCall};
 use super::delays::{Delays, SharedDuration};
 use super::error::NoResponse;
 use super::local::{LocalConnection, LocalNode};
@@ -437,6 +437,8 @@ impl QuicConnection {
     /// Returns when the node has sent no packets for some time although calls are pending. This
     /// detects a crashed node before the idle timeout of QUIC.
     async fn detect_silence(&self) -> String {
+        // Invariant: this function waits only through it, because calls rely on each wake-up.
+        let deadlines = DeadlineWatch(&self.calls);
         let received = || self.connection.stats().udp_rx.datagrams;
         let mut before = received();
         let mut since = Instant::now();
@@ -445,7 +447,7 @@ impl QuicConnection {
         loop {
             let (expects_packets, interval) = self.next_check(link.distance());
             let start = Instant::now();
-            self.sleep(interval).await;
+            deadlines.sleep(interval).await;
             // While this program was suspended, it could not receive packets.
             let was_suspended = start.elapsed() > interval + self.patience;
             let now = received();
@@ -469,7 +471,7 @@ impl QuicConnection {
             }
             let silent_after = self.patience.max(2 * link.round_trip + link.timeout());
             if unanswered >= self.patience / 2 && silence >= silent_after {
-                self.sleep(LATE_PACKETS_TIME).await;
+                deadlines.sleep(LATE_PACKETS_TIME).await;
                 if received() == before {
                     self.calls.begin_silence();
                 }
@@ -478,14 +480,6 @@ impl QuicConnection {
             // If the queue is full, the node must acknowledge other packets.
             self.outbox.push(self.codec, &[ping], CLIENT_FRAME_MAX).ok();
         }
-    }
-
-    /// Invariant: [`Self::detect_silence`] waits only here, because calls rely on it for their
-    /// deadlines.
-    async fn sleep(&self, duration: Duration) {
-        let sleep = sleep(duration);
-        self.calls.on_sleep(sleep.deadline());
-        sleep.await;
     }
 
     /// Whether packets should arrive, and when to check it.
