@@ -329,7 +329,8 @@ impl SentCall {
     /// Waits until [`Self::response_unless_silent`] would return at once, or until the deadline.
     pub(crate) async fn ready_by(&mut self, deadline: Instant) {
         if !poll_fn(|context| self.poll_without_timer(context, deadline)).await {
-            timeout_at(deadline, self.ready()).await.ok();
+            // Without the box, the timer would enlarge the future of every call.
+            Box::pin(timeout_at(deadline, self.ready())).await.ok();
         }
     }
 
