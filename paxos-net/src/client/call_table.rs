@@ -250,7 +250,7 @@ fn wake(waiting: MutexGuard<'_, Waiting>, wakers: impl IntoIterator<Item = Waker
 }
 
 impl DeadlineWatch<'_> {
-    /// Sleeps. The calls whose deadline is within that time start their timers first.
+    /// Sleeps. A call with a deadline within that time starts its own timer first.
     pub(super) async fn sleep(&self, duration: Duration) {
         let sleep = sleep(duration);
         self.set_next_check(Some(sleep.deadline()));
