@@ -44,8 +44,8 @@ pub(crate) struct SentCall {
     key: usize,
 }
 
-/// Lets calls wait without a timer while the task of their connection sleeps through it. When it is
-/// dropped, with that task or earlier, all calls start their own timers.
+/// Lets calls wait without a timer. The task of their connection must use [`Self::sleep`] for each
+/// wait. When the watch is dropped, with that task or earlier, all calls start their own timers.
 pub(super) struct DeadlineWatch<'a>(pub(super) &'a CallTable);
 
 /// What a connection expects from its node.
