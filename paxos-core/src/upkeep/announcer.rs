@@ -51,6 +51,8 @@ pub struct Announcer {
     /// The ballot and the version of the service at the last proposal, and its date.
     proposed: Option<((Ballot, u32), Reading)>,
     retry_at: Time,
+    /// The number of proposals that the proposer has neither refused nor given a slot.
+    unanswered: u32,
     /// The slot of the last proposal, once it has one.
     slot: Option<Slot>,
     /// A stamp of the proposer, and the local time at which it was current.
@@ -83,6 +85,7 @@ impl Announcer {
             doubted: BTreeMap::new(),
             proposed: None,
             retry_at: Time(0),
+            unanswered: 0,
             slot: None,
             stamps: None,
             corrected_lag: None,
@@ -130,9 +133,11 @@ impl Announcer {
         self.corrected_lag = None;
     }
 
-    /// The proposer has given a slot to the last announcement.
+    /// The proposer has given a slot to the oldest waiting announcement. Only the slot of the last
+    /// one counts: until it is applied, a lag of the date needs no further correction.
     pub(super) fn on_slot(&mut self, slot: Slot) {
-        self.slot = Some(slot);
+        self.unanswered = self.unanswered.saturating_sub(1);
+        self.slot = (self.unanswered == 0).then_some(slot);
     }
 
     /// The stamps of the proposer continue from `stamp` at the local time `at`.
@@ -187,6 +192,7 @@ impl Announcer {
 
     /// The proposer has refused the last announcement.
     pub fn on_refusal(&mut self, now: Time) {
+        self.unanswered = self.unanswered.saturating_sub(1);
         self.proposed = None;
         self.retry_at = now.after(RETRY);
     }
@@ -210,6 +216,7 @@ impl Announcer {
             self.allowance.spend(now);
         }
         self.must_correct = false;
+        self.unanswered = self.unanswered.saturating_add(1);
         self.slot = None;
         self.proposed = Some(((ballot, version), Reading { date, at: now }));
         let types = (last.is_none() && version == self.types.version).then(|| self.types.clone());

@@ -155,6 +155,25 @@ fn a_late_announcement_is_corrected_once_although_slower_commits_hide_its_lag() 
 }
 
 #[test]
+fn an_announcement_that_waits_behind_another_one_is_not_repeated() {
+    let mut leader = Leader::of(1);
+    leader.commit(SECOND);
+    // The clock jumps twice while the proposer has no free slot.
+    let [first, second] = [HOUR; 2].map(|jump| {
+        leader.date += jump;
+        leader.handle(UpkeepInput::Timeout);
+        leader.sent.take()
+    });
+    assert_eq!(leader.announcements, 3);
+
+    leader.sent = first;
+    assert_eq!(leader.commit(Duration::ZERO), HOUR);
+    leader.sent = second;
+    assert_eq!(leader.commit(Duration::ZERO), Duration::ZERO);
+    assert_eq!(leader.announcements, 3);
+}
+
+#[test]
 fn the_time_that_a_late_batch_skips_is_corrected() {
     let mut leader = Leader::of(1);
     leader.commit(SECOND);
