@@ -184,13 +184,35 @@ fn leaders_tune_the_lease_on_far_links_that_lose_messages() {
 
 #[test]
 fn a_run_has_the_time_that_a_small_window_needs_on_far_links() {
-    let narrow = |plan| {
-        let mut plan = Plan { clients: 8, operations: 600, ..short(plan, 3) };
-        plan.settings.proposer.in_flight_max = 1;
-        plan.with_links_up_to(Duration::from_millis(99))
-    };
-    let is_long = |report: Report| report.duration > PROGRESS_WITHIN + Duration::from_secs(10);
-    assert!((0..SEARCHED_SEEDS).any(|seed| is_long(run_with(seed, narrow).unwrap())));
+    let few_slots = |plan: &mut Plan| plan.settings.proposer.in_flight_max = 1;
+    let small_queue = |plan: &mut Plan| plan.queue_limits.log_queue = 150;
+    for narrow in [few_slots, small_queue] {
+        assert_passes_although_long(|plan| {
+            let mut plan = Plan { clients: 8, operations: 600, ..short(plan, 3) };
+            narrow(&mut plan);
+            plan.with_links_up_to(Duration::from_millis(99))
+        });
+    }
+}
+
+#[test]
+fn a_run_has_the_time_that_a_lagging_replica_with_a_small_queue_needs() {
+    assert_passes_although_long(|plan| {
+        let think_time = Duration::from_millis(10);
+        let mut plan = Plan { clients: 8, operations: 150, think_time, ..short(plan, 3) };
+        plan.fault_period = Duration::from_secs(30);
+        plan.queue_limits.log_queue = 150;
+        plan.settings.learner.fill_values = 4;
+        plan.settings.learner.fetch_timeout = Duration::from_secs(2);
+        plan.settings.snapshots.every_bytes = 1 << 20;
+        plan.with_loss_to(NodeId(3), 1000)
+    });
+}
+
+/// Finds a run that needs more than the usual time after its faults. All runs so far must pass.
+fn assert_passes_although_long(change: impl Fn(Plan) -> Plan) {
+    let is_long = |report: Report| report.duration > PROGRESS_WITHIN + Duration::from_secs(40);
+    assert!((0..SEARCHED_SEEDS).any(|seed| is_long(passing(seed, &change))));
 }
 
 #[test]

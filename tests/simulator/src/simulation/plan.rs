@@ -335,8 +335,10 @@ impl Plan {
     /// How long the operations of all clients take on far links, even without faults. A leader
     /// chooses at most one window of slots in each round trip.
     pub(super) fn time_on_far_links(&self) -> Duration {
-        let window = self.membership.alpha.min(self.settings.proposer.in_flight_max as u64);
-        let round_trips = self.clients.saturating_mul(self.operations) / window;
+        // A client repeats a command that waits too long, and each copy takes a slot.
+        const SLOTS_PER_OPERATION: u64 = 3;
+        let operations = self.clients.saturating_mul(self.operations);
+        let round_trips = operations.saturating_mul(SLOTS_PER_OPERATION) / self.slots_in_flight();
         let round_trip = self.adaptation.round_trip_max.unwrap_or_default();
         round_trip.saturating_mul(u32::try_from(round_trips).unwrap_or(u32::MAX))
     }

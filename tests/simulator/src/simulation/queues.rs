@@ -1,5 +1,7 @@
 //! Nodes with small queues, which drop messages by the production rule of [`NodeLoad`].
 
+use std::time::Duration;
+
 use derive_more::AddAssign;
 use paxos_actors::internal::{MessageAdmission, MessageRoute, NodeLoad, QueueLimits};
 use paxos_actors::log::DiskSpace;
@@ -9,6 +11,9 @@ use serde::{Deserialize, Serialize};
 use super::node::Running;
 use super::plan::Plan;
 use super::world::World;
+
+/// What the batch of one command needs at most in the queue of a log.
+const SLOT_BYTES_MAX: u64 = 176;
 
 /// The messages that overloaded nodes have dropped.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, AddAssign)]
@@ -33,9 +38,25 @@ impl Plan {
             QueueLimits { log_queue: limit(), apply_queue: limit(), unsaved: limit() as u64 };
         Plan { queue_limits, ..self }
     }
+
+    /// The number of slots that a leader can surely propose at once. It fills only half of the
+    /// queue of a log.
+    pub(super) fn slots_in_flight(&self) -> u64 {
+        let window = self.membership.alpha.min(self.settings.proposer.in_flight_max as u64);
+        window.min(1 + self.queue_limits.log_queue as u64 / 2 / SLOT_BYTES_MAX)
+    }
 }
 
 impl World<'_> {
+    /// How long learners have waited, because their nodes have withheld fetches. Each one costs a
+    /// timeout, and a small queue is full again after a few slots. At most one for each operation
+    /// counts, so that a node that withholds all fetches still fails the run.
+    pub(super) fn time_of_withheld_fetches(&self) -> Duration {
+        let operations = self.plan.clients.saturating_mul(self.plan.operations);
+        let fetches = u32::try_from(self.counts.queues.fetches.min(operations)).unwrap_or(u32::MAX);
+        self.plan.settings.learner.fetch_timeout.saturating_mul(fetches)
+    }
+
     /// What the sender does with a message; `None` if it does not run.
     pub(super) fn admission_at_sender(&mut self, envelope: &Envelope) -> Option<MessageAdmission> {
         let is_own = envelope.from == envelope.to;

@@ -59,9 +59,6 @@ fn attempts_of_route(key: &str) -> [Operation; 4] {
     })
 }
 
-/// What a stranded batch needs at most in the queue of a log.
-const SLOT_BYTES_MAX: u64 = 176;
-
 impl World<'_> {
     pub(super) fn strand_batches(&mut self) -> Result<(), String> {
         // Excluded: stranded batches in a cluster that needs its leader. Without a successor, no
@@ -140,10 +137,8 @@ impl World<'_> {
         nodes.sort_by_key(|node| *node != leader);
         let partition = self.random.draw();
         self.partitions.insert(partition, cut_links(Shape::Isolated, &nodes));
-        let window =
-            self.plan.membership.alpha.min(self.plan.settings.proposer.in_flight_max as u64);
-        // The last two commands must get a slot, and a leader fills only half of a small queue.
-        let window = window.min(1 + self.plan.queue_limits.log_queue as u64 / 2 / SLOT_BYTES_MAX);
+        // The last two commands must get a slot.
+        let window = self.plan.slots_in_flight();
         let keyed = |key: &str| (IDENTITY.to_owned(), with_key(key));
         let others = (2..window).map(|number| keyed(&number.to_string()));
         for (identity, operation) in others.chain(in_session).chain([keyed("last")]) {

@@ -282,7 +282,9 @@ impl<'a> World<'a> {
                 self.situations.record(Situation::LastChosenSlotIsUnknown);
             }
             // Excluded: progress while faults last. Paxos promises none then.
-            if self.healed.is_some_and(|healed| self.now > healed.after(limit)) {
+            if let Some(healed) = self.healed
+                && self.now > healed.after(limit + self.time_of_withheld_fetches())
+            {
                 return Err(format!(
                     "progress: not done in time after all faults ended: {}",
                     self.describe_progress()
