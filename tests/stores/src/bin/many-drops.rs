@@ -8,7 +8,7 @@
 use std::error::Error;
 use std::fs;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use clap::{Parser, ValueEnum};
@@ -22,6 +22,7 @@ use paxos_kv::KvStore;
 use paxos_sqlite::SqlStore;
 use paxos_test_stores::memory_counters::MemoryCounters;
 use paxos_test_stores::ready_counters::ReadyCounters;
+use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
@@ -32,8 +33,9 @@ const PATIENCE: Duration = Duration::from_secs(120);
 const LOADED: &str = "load";
 const CLIENTS_PER_NODE: usize = 2;
 
-/// The load runs this many commands between two drops.
-const INCREMENTS: u64 = 20;
+/// The load runs this many commands beside each failing one, and as many after its drop. A load
+/// without a limit would let the memory of the log depend on the speed of the machine.
+const INCREMENTS: usize = 12;
 
 /// Allocators and caches fill during the first drops, so the comparison begins after these.
 const WARM_UP_DROPS: u64 = 20;
@@ -65,14 +67,14 @@ impl Counting for MemoryCounters {}
 impl Counting for OnDisk<KvStore<ReadyCounters>> {}
 impl Counting for OnDisk<SqlStore<ReadyCounters>> {}
 
-#[derive(Default)]
 struct DropProgress {
+    /// One permit for each increment that may begin. It is closed at the end.
+    turns: Semaphore,
     acknowledged: AtomicU64,
     /// The last value of the counter that the watcher of each node has seen.
     watched: [AtomicU64; 3],
     /// The highest fencing number with which a leader task has started.
     fence: AtomicU64,
-    is_over: AtomicBool,
 }
 
 #[derive(Debug)]
@@ -101,7 +103,12 @@ async fn main() -> Outcome {
 async fn run<S: Counting>(drops: u64) -> Outcome {
     let home = tempfile::tempdir()?;
     paxos_actors::init::<S>(&InitOptions::new(home.path(), free_addresses(3)?))?;
-    let progress = Arc::new(DropProgress::default());
+    let progress = Arc::new(DropProgress {
+        turns: Semaphore::new(0),
+        acknowledged: AtomicU64::new(0),
+        watched: Default::default(),
+        fence: AtomicU64::new(0),
+    });
     let mut nodes = Vec::new();
     let mut loads = JoinSet::new();
     let mut watchers = JoinSet::new();
@@ -124,7 +131,7 @@ async fn run<S: Counting>(drops: u64) -> Outcome {
         Some(ended) = loads.join_next() => return Err(format!("a client: {ended:?}").into()),
         sizes = drop_commands(&nodes, drops, &progress) => sizes?,
     };
-    progress.is_over.store(true, Ordering::Relaxed);
+    progress.turns.close();
     loads.join_all().await.into_iter().collect::<Outcome>()?;
     let acknowledged = progress.acknowledged.load(Ordering::Relaxed);
     for (node, watched) in nodes.iter().zip(&progress.watched) {
@@ -157,11 +164,13 @@ async fn drop_commands<S: Counting>(
         // Only SQLite has errors that a command can cause. The other stores panic there.
         let kind = if count % 2 == 0 { "panic" } else { "database" };
         let failing = Command::Incr { name: format!("{kind}-{count}"), by: 1 };
+        progress.turns.add_permits(INCREMENTS);
         match node.client().execute(&failing).await {
             Err(ClientError::Dropped) => {}
             other => return Err(format!("command {count} is not dropped: {other:?}").into()),
         }
-        let goal = progress.acknowledged.load(Ordering::Relaxed) + INCREMENTS;
+        progress.turns.add_permits(INCREMENTS);
+        let goal = count * 2 * INCREMENTS as u64;
         until("the load runs", || progress.acknowledged.load(Ordering::Relaxed) >= goal).await?;
         until("a leader task starts", || progress.fence.load(Ordering::Relaxed) > fence).await?;
         // A node that still starts has further threads and buffers.
@@ -178,7 +187,8 @@ async fn drop_commands<S: Counting>(
 }
 
 async fn increment<S: Counting>(client: ClientOf<S>, progress: Arc<DropProgress>) -> Outcome {
-    while !progress.is_over.load(Ordering::Relaxed) {
+    while let Ok(turn) = progress.turns.acquire().await {
+        turn.forget();
         client.execute(&Command::Incr { name: LOADED.to_owned(), by: 1 }).await??;
         progress.acknowledged.fetch_add(1, Ordering::Relaxed);
     }
