@@ -1,8 +1,8 @@
 //! Clients that increment and read one counter in the background.
 
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use parking_lot::{Mutex, MutexGuard};
@@ -59,6 +59,8 @@ struct Run {
     recorder: Mutex<Recorder>,
     kills: AtomicU64,
     stop: AtomicBool,
+    /// The error of the first increment with an unknown outcome.
+    first_unknown: OnceLock<String>,
 }
 
 struct CountingClient {
@@ -84,6 +86,7 @@ impl CountingClients {
             recorder,
             kills: AtomicU64::new(0),
             stop: AtomicBool::new(false),
+            first_unknown: OnceLock::new(),
         });
         let timeout = config.timeout.max(OPERATION_TIMEOUT);
         let mut working = JoinSet::new();
@@ -97,6 +100,11 @@ impl CountingClients {
     /// The number of acknowledged increments so far.
     pub fn acknowledged(&self) -> u64 {
         self.run.recorder().acknowledged()
+    }
+
+    /// The error of the first increment with an unknown outcome, if there is one.
+    pub(crate) fn first_unknown(&self) -> Option<&str> {
+        self.run.first_unknown.get().map(String::as_str)
     }
 
     /// Sets the number of kills so far. Operations wait for late kills.
@@ -215,7 +223,10 @@ impl CountingClient {
         };
         let (phase, value) = match result {
             Ok(Some(value)) => (Phase::Ok, Some(value)),
-            Err(ClientError::Unknown { .. }) => (Phase::Info, None),
+            Err(error @ ClientError::Unknown { .. }) => {
+                run.first_unknown.get_or_init(|| error.to_string());
+                (Phase::Info, None)
+            }
             Err(error) if !error.may_be_temporary() => return Err(error.into()),
             Ok(None) | Err(_) => (Phase::Fail, None),
         };

@@ -169,6 +169,9 @@ impl Torture {
             sleep(POLL_INTERVAL).await;
         }
         let totals = clients.stop().await?;
+        if let Some(error) = clients.first_unknown() {
+            output.message(format_args!("the first unknown outcome: {error}"));
+        }
         let kills = match killer {
             Some(killer) => killer.finish().await?,
             None => LeaderKills::default(),
