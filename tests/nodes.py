@@ -326,21 +326,28 @@ class Torture:
     def finished(self):
         return self.process.poll() is not None
 
-    def check(self, timeout=180):
+    def check(self, timeout=180, may_be_suspected=False):
         """Waits until all clients have finished, and checks that every increment counted exactly
-        once. Returns the value of the counter."""
+        once. Returns the value of the counter. With `may_be_suspected`, each client may have given
+        up one increment after two nodes have died with it. That one counts at most once."""
         try:
             out, err = self.process.communicate(timeout=timeout)
         except subprocess.TimeoutExpired:
             raise Failed("the clients did not finish in time") from None
         last = (out.strip().splitlines() or [""])[-1]
-        found = re.fullmatch(r"acknowledged (\d+), counter (\d+), lost 0, doubled 0", last)
-        if self.process.returncode != 0 or not found or found[1] != found[2]:
+        found = re.fullmatch(
+            r"acknowledged (\d+), counter (\d+), lost 0, doubled 0(?:, unknown (\d+))?", last)
+        if self.process.returncode != 0 or not found:
             raise Failed(f"{last}: {err.strip()}")
-        increments = int(found[1])
+        increments, counter, unknown = map(int, found.groups("0"))
+        unknown_max = self.clients if may_be_suspected and "suspected" in err else 0
+        if unknown > unknown_max or not increments <= counter <= increments + unknown:
+            raise Failed(f"{last}: {err.strip()}")
         if self.ops and increments != self.clients * (self.ops - self.ops // 4):
             raise Failed(f"only {increments} increments were acknowledged")
-        return increments
+        if unknown:
+            info(f"{last}: {err.strip()}")
+        return counter
 
     def close(self):
         if not self.finished():
