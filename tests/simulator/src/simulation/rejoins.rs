@@ -22,6 +22,11 @@ use crate::checkers::memory;
 /// The longest time between two steps of a node that rejoins.
 const STEP_INTERVAL: Duration = Duration::from_millis(400);
 
+/// On far links, that time is longer by this many round trips. Each request takes a slot, and
+/// unlike a real node, the simulated one does not wait for the answer. With a small window, faster
+/// requests would keep the queue of the leader full.
+const STEP_ROUND_TRIPS: u32 = 8;
+
 /// The rejoins in progress.
 #[derive(Debug, Default)]
 pub(super) struct Rejoins {
@@ -73,7 +78,8 @@ impl World<'_> {
             }
         }
         self.rejoins.waiting.insert(node, former);
-        let delay = self.random_duration(STEP_INTERVAL);
+        let round_trip = self.plan.adaptation.round_trip_max.unwrap_or_default();
+        let delay = self.random_duration(STEP_INTERVAL + STEP_ROUND_TRIPS * round_trip);
         self.schedule(delay, Event::Rejoin(node));
         Ok(())
     }
