@@ -328,8 +328,8 @@ class Torture:
 
     def check(self, timeout=180, may_be_suspected=False):
         """Waits until all clients have finished, and checks that every increment counted exactly
-        once. Returns the value of the counter. With `may_be_suspected`, each client may have given
-        up one increment after two nodes have died with it. That one counts at most once."""
+        once. Returns the value of the counter. With `may_be_suspected`, as many increments as there
+        are clients may have an unknown outcome, if two nodes have died with the first of them."""
         try:
             out, err = self.process.communicate(timeout=timeout)
         except subprocess.TimeoutExpired:

@@ -185,7 +185,10 @@ fn leaders_tune_the_lease_on_far_links_that_lose_messages() {
 #[test]
 fn a_run_has_the_time_that_a_small_window_needs_on_far_links() {
     let few_slots = |plan: &mut Plan| plan.settings.proposer.in_flight_max = 1;
-    let small_queue = |plan: &mut Plan| plan.queue_limits.log_queue = 150;
+    let small_queue = |plan: &mut Plan| {
+        plan.membership.alpha = 32;
+        plan.queue_limits.log_queue = 150;
+    };
     for narrow in [few_slots, small_queue] {
         assert_passes_although_long(|plan| {
             let mut plan = Plan { clients: 8, operations: 600, ..short(plan, 3) };
