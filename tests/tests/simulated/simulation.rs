@@ -555,3 +555,13 @@ fn f2_simulated_locks_have_one_holder_at_a_time() {
     assert!(joined > 500, "too few sessions shared a lock: {locks:?}");
     assert!(expired > 300 && late > 400 && fenced > 20, "too few sessions expired: {locks:?}");
 }
+
+/// In this run, node 5 is added just before the end, and learns over 700 slots in 0.3 s.
+#[test]
+fn a_run_lasts_until_an_added_node_has_trimmed_its_log() {
+    let report = run_with(7_027_952, |plan| {
+        let plan = plan.with_service(Service::Counter).with_adaptation();
+        plan.with_retained_log().with_late_faults().with_small_queues()
+    });
+    assert!(report.unwrap().slots > 700);
+}

@@ -17,7 +17,6 @@ use super::host::{CLUSTER, Host};
 use super::plan::{FaultKind, FaultRate, Plan};
 use super::world::World;
 use crate::checkers::memberships::member_id;
-use crate::checkers::memory;
 
 /// The longest time between two steps of a node that rejoins.
 const STEP_INTERVAL: Duration = Duration::from_millis(400);
@@ -99,20 +98,9 @@ impl World<'_> {
         !host.damaged && !self.rejoins.incomplete.contains_key(&host.me)
     }
 
-    /// A new life can replay the log faster than it saves snapshots, and trims it only afterwards.
+    /// Whether no node waits for a new life.
     pub(super) fn all_have_rejoined(&self) -> bool {
-        let snapshots = &self.plan.settings.snapshots;
-        let mut new = self.running.iter().filter(|(node, _)| self.hosts[*node].life > Life::FIRST);
         self.rejoins.waiting.is_empty()
-            && new.all(|(node, running)| {
-                memory::log(
-                    *node,
-                    running.untrimmed_values(),
-                    snapshots.every_bytes,
-                    snapshots.keep,
-                )
-                .is_ok()
-            })
     }
 
     /// The id of the present life of a node, for the checkers.

@@ -5,7 +5,7 @@ use std::hash::{Hash, Hasher};
 use std::time::Duration;
 
 use derive_more::AddAssign;
-use paxos_core::{NodeId, Time};
+use paxos_core::{Life, NodeId, Time};
 use serde::{Deserialize, Serialize};
 
 use super::adaptation::AdaptationCounts;
@@ -149,6 +149,7 @@ impl World<'_> {
         self.clients.iter().all(|client| client.operations_left == 0)
             && self.hosts.values().all(is_up)
             && self.all_have_rejoined()
+            && self.new_nodes_have_trimmed()
             && self.has_settled()
             && self.is_upgraded()
             && self.has_latest_framework()
@@ -158,6 +159,21 @@ impl World<'_> {
             && self.running.values().all(|running| running.applier.is_idle())
             && !self.defects.awaits_correction()
             && (!self.plan.service_timers || self.running.values().all(is_idle))
+    }
+
+    /// An added node or a new life can replay the log faster than it saves snapshots, and trims it
+    /// only afterwards. If it never does, the run fails for its lack of progress.
+    fn new_nodes_have_trimmed(&self) -> bool {
+        let is_new = |node: &NodeId| {
+            !self.plan.membership.members.contains_key(node) || self.hosts[node].life > Life::FIRST
+        };
+        let mut new = self.running.iter().filter(|(node, _)| is_new(node));
+        new.all(|(node, running)| self.check_log_length(*node, running).is_ok())
+    }
+
+    fn check_log_length(&self, node: NodeId, running: &Running) -> Result<(), String> {
+        let SnapshotSettings { every_bytes, keep } = self.plan.settings.snapshots;
+        memory::log(node, running.untrimmed_values(), every_bytes, keep)
     }
 
     /// Describes a run that makes no progress.
@@ -178,9 +194,8 @@ impl World<'_> {
 
     pub(super) fn finish(&mut self) -> Result<Report, String> {
         self.check_memory()?;
-        let SnapshotSettings { every_bytes, keep } = self.plan.settings.snapshots;
         for (node, running) in &self.running {
-            memory::log(*node, running.untrimmed_values(), every_bytes, keep)?;
+            self.check_log_length(*node, running)?;
         }
         let learners = self.running.values().filter(|running| running.next().is_some());
         let mut states = learners.map(|running| running.replica().snapshot());
