@@ -182,7 +182,8 @@ impl World<'_> {
             let status = running.status();
             let leader = status.leader.map_or("none".to_owned(), |ballot| ballot.to_string());
             let due = running.replica().next_deadline().map(|due| format!(", due at {due}"));
-            format!("{node} at {}, leader {leader}{}", status.next, due.unwrap_or_default())
+            let long = self.check_log_length(*node, running).map_or(", log not trimmed", |()| "");
+            format!("{node} at {}, leader {leader}{}{long}", status.next, due.unwrap_or_default())
         };
         let nodes: Vec<_> = self.running.iter().map(node).collect();
         let left = self
