@@ -18,7 +18,7 @@ pub use crate::endpoint::waiting::{DiallingMembers, WaitingAnswer, WaitingEndpoi
 #[cfg(feature = "secret")]
 pub use crate::pki::{secret::derive_authority, secret_authority::SecretAuthority};
 pub use crate::transport::busy_port::retry_while_in_use;
-pub use crate::wire::discovery::{FormationTerms, WaitingPeer};
+pub use crate::wire::discovery::{FormationTerms, WAITS_FOR_CLUSTER, WaitingPeer};
 pub use crate::wire::drops::FailurePage;
 
 /// Like [`Endpoint::close`], before a restart. The next run resets the connections that

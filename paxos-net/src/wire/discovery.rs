@@ -10,7 +10,7 @@ use crate::wire::peer_list::PeerList;
 pub(crate) const DISCOVERY_ALPN: &str = "paxos-discovery/1";
 
 /// Why any other handshake with such a node fails. quinn passes on only the text of that error.
-pub(crate) const WAITS_FOR_CLUSTER: &str =
+pub const WAITS_FOR_CLUSTER: &str =
     "it has no data, and waits to join a cluster: its log has the reason";
 
 /// The maximum size of an answer in bytes.

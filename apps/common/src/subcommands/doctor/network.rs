@@ -8,6 +8,7 @@ use std::time::Duration;
 use paxos_core::NodeId;
 use paxos_net::client::ClientError;
 use paxos_net::dial::DialError;
+use paxos_net::internal::WAITS_FOR_CLUSTER;
 use paxos_net::network::{Sockets, Udp};
 use paxos_net::transport::required_mtu;
 use tokio::time::timeout;
@@ -58,7 +59,9 @@ pub(super) fn explain(
         _ => Check::Network,
     };
     let unexplained = Problem::new(check, Some(node), error.reason());
-    if !matches!(error, ClientError::Unreachable { .. }) {
+    // A node without data has answered, so its network works.
+    let is_waiting = error.reason().contains(WAITS_FOR_CLUSTER);
+    if is_waiting || !matches!(error, ClientError::Unreachable { .. }) {
         return unexplained;
     }
     let known: Vec<_> = known.into_iter().flatten().map(resolve).collect();
