@@ -91,8 +91,7 @@ impl Rejoin {
         Box::pin(async move {
             match self.try_once(loss).await {
                 Ok(()) => {
-                    let loss = first_sentence(loss);
-                    tracing::warn!(target: LOG_TARGET, %loss, "the node rejoins without its data");
+                    warn_of(loss);
                     Ok(true)
                 }
                 Err(Setback::Fatal(error)) => Err(error),
@@ -275,6 +274,12 @@ impl From<ClientError> for Setback {
 }
 
 /// The further sentences of such an error are advice for a node that does not rejoin.
+/// A rejoin needs no operator, so only this line tells of a lost or unmounted disk.
+pub(super) fn warn_of(loss: &StartError) {
+    let loss = first_sentence(loss);
+    tracing::warn!(target: LOG_TARGET, %loss, "the node rejoins without its data");
+}
+
 fn first_sentence(loss: &StartError) -> String {
     let text = loss.to_string();
     text.split_once(". ").map_or(&*text, |(first, _)| first).to_owned()

@@ -8,6 +8,8 @@ use paxos_tests::processes::until;
 
 use crate::peer_hosts::{OTHER_SECRET, PeerHosts, SECRET};
 
+const LOSS: &str = "the node rejoins without its data";
+
 fn voters(hosts: &PeerHosts) -> usize {
     hosts.call(&["members", "list"]).matches(" voter ").count()
 }
@@ -59,9 +61,14 @@ fn hosts_wait_with_a_reason_and_then_form_grow_and_replace_a_disk() {
     until("the founder has rejoined", || hosts.run(&["get", "hits", "--via", "1"]).ok());
     hosts.await_health();
     assert_eq!(hosts.cluster_id(1), hosts.cluster_id(2));
+    hosts.await_log(1, LOSS);
 
     hosts.start(4);
     hosts.await_log(4, "stays a learner until PAXOS_PEERS lists it");
+    assert!(
+        [2, 3, 4].iter().all(|host| !hosts.log(*host).contains(LOSS)),
+        "they have lost nothing"
+    );
     hosts.list(4);
     hosts.start(4);
     until("the fourth host votes", || (voters(&hosts) == 4).then_some(()));
@@ -103,6 +110,9 @@ fn after_the_loss_of_all_disks_an_id_forbids_a_founding_and_a_backup_restores() 
     until("status names the empty host", || {
         let status = hosts.run(&["status"]);
         (status.stdout + &status.stderr).contains("it has no data, and waits").then_some(())
+    });
+    until("doctor names the empty host", || {
+        hosts.run(&["doctor"]).stdout.contains("node 2: it has no data, and waits").then_some(())
     });
 
     // One host with the id, or with damaged data, suffices.

@@ -24,7 +24,7 @@ use crate::config::listen_address;
 use crate::config::start_error::StartError;
 use crate::node::bootstrap::restore::NewCluster;
 use crate::node::config::NodeConfig;
-use crate::node::rejoin::{Rejoin, Setback, WaitReport};
+use crate::node::rejoin::{Rejoin, Setback, WaitReport, warn_of};
 use crate::runtime::clock::Clock;
 use crate::runtime::router::STACK_BYTES;
 
@@ -233,6 +233,10 @@ impl<'a> WaitingNode<'a> {
         let on_wait = Box::new(move |why: &str| on_wait(why));
         Rejoin::with(config, folder.data.clone(), plan.service, on_wait).try_once(loss).await?;
         tracing::info!(target: LOG_TARGET, "joins cluster {cluster} as node {}", node.0);
+        // A new host begins as a learner, so a voter has had data.
+        if membership.quorums.contains(node) {
+            warn_of(loss);
+        }
         Ok(())
     }
 
