@@ -11,7 +11,7 @@ use serde_json::Value;
 
 use crate::sample_cluster::SampleCluster;
 
-const VERSIONS: &str = "program 0.5.0, protocol 16, data format 11, service version 2";
+const VERSIONS: &str = "program 0.6.0, protocol 16, data format 11, service version 2";
 
 #[test]
 fn every_app_prints_its_versions() {
@@ -23,7 +23,7 @@ fn every_app_prints_its_versions() {
             _ => "service version 2",
         };
         let versions = VERSIONS.replace("service version 2", service);
-        assert_eq!(output.assert_ok().trim(), format!("{app} 0.5.0 ({versions})"));
+        assert_eq!(output.assert_ok().trim(), format!("{app} 0.6.0 ({versions})"));
     }
 }
 
