@@ -16,11 +16,11 @@ pub const NEWEST: &str = RELEASES[RELEASES.len() - 1].0;
 
 /// Each release, and the checksum of its file `SHA256SUMS`.
 const RELEASES: &[(&str, &str)] = &[
-    (FIRST, "e7b6924a2e014012aaa8f647bc0072312457d65c4268cff1db59d4eb99321570"),
-    ("056cc99", "99f18b0e428b76a1e77b96b2536367432162db1c62fa5070adddf905f9ce5a3b"),
-    ("494ae4f", "13eb26074a565bfec909dd9dabde3449c7b97cc99eac8bb161c16afae4f41eab"),
-    ("56dd466", "2c31733c6c2f106532736808bff397c4657f74613ce59309a8f2147d3368f548"),
-    ("0b0c33a", "5c7903d3dda9dbfd34ca83ebc3ad4a05ae5314662630079f5f14d30c3ef1177f"),
+    (FIRST, "fd2b926afc9090f14ba1ba045d00e21ec5ecf273639b771a508f59f7bc0e7e61"),
+    ("056cc99", "02b68217d18b2ba66a3abf4041d18b7e2d51d48664e2bbb57253c9efaaf38977"),
+    ("494ae4f", "7f6a5cb485acb69c87958179af2484fd4b972b85701c405f6da395c90c6b3579"),
+    ("56dd466", "c14a5c4bc4712e58d1deccdc98a09e475957502877f43d2351a393abb326e49a"),
+    ("0b0c33a", "93cfd3885950e1f42a074517768d14db1f777c93ce8db53abf28d89cf9c0f081"),
 ];
 
 /// The newest release comes first: its failures are the easiest to explain.

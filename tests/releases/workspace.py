@@ -1,46 +1,25 @@
-"""Runs rustc and rustdoc against the crate metadata that clippy has built.
-
-Cargo does not start these runs: with RUSTC_BOOTSTRAP set, it would rebuild dependencies.
-"""
+"""The flags with which rustc finds the crate metadata that clippy has built."""
 
 import json
-import os
 import subprocess
 from pathlib import Path
 from typing import Any
 
 Json = Any
 
-RELEASES = Path(__file__).resolve().parents[1]
-ROOT = RELEASES.parents[1]
-EDITION = "--edition=2024"
-RUSTDOC_FORMAT = 57
+ROOT = Path(__file__).resolve().parents[2]
 
 # A subset of the clippy step of .ci/run, so that cargo builds nothing after that step.
 # With --examples, the dependencies have the same features as with --all-targets.
 CLIPPY = "cargo clippy --workspace --lib --examples --message-format=json-render-diagnostics"
 
 
-def output_of(command: list[str], folder: Path, env: dict[str, str] | None = None) -> str:
+def output_of(command: list[str], folder: Path) -> str:
     """The standard output of a command. Exits with its error output if it fails."""
-    result = subprocess.run(
-        command, cwd=folder, env=env, capture_output=True, text=True, check=False
-    )
+    result = subprocess.run(command, cwd=folder, capture_output=True, text=True, check=False)
     if result.returncode != 0:
         raise SystemExit(f"{result.stderr}\n{command[0]} failed in {folder}")
     return result.stdout
-
-
-def rustdoc_json(crate: str, source: Path, flags: list[str]) -> Json:
-    """The description of a crate, including its `#[doc(hidden)]` items."""
-    command = ["rustdoc", str(source), f"--crate-name={crate}", "--crate-type=lib", EDITION]
-    command += ["-Zunstable-options", "--output-format=json", "--document-hidden-items"]
-    command += ["--cap-lints=allow", "--output=-", *flags]
-    env = {**os.environ, "RUSTC_BOOTSTRAP": "1", "CARGO_PKG_VERSION": "0.0.0"}
-    document = json.loads(output_of(command, source.parent, env))
-    if document["format_version"] < RUSTDOC_FORMAT:
-        raise SystemExit(f"rustdoc is too old: its JSON format must be {RUSTDOC_FORMAT} or later")
-    return document
 
 
 class Workspace:
@@ -60,36 +39,29 @@ class Workspace:
         command = ["cargo", "metadata", "--format-version=1", "--filter-platform=host-tuple"]
         metadata = json.loads(output_of(command, root))
         self._dependencies = {node["id"]: node["deps"] for node in metadata["resolve"]["nodes"]}
-        self._features = {node["id"]: node["features"] for node in metadata["resolve"]["nodes"]}
         self._members = {
             package["name"]: package
             for package in metadata["packages"]
             if package["id"] in metadata["workspace_members"]
         }
 
-    def document(self, package: str) -> Json:
-        """Rustdoc's description of the library of a package."""
-        target = self._library_target(package)
-        features = self._features[self._members[package]["id"]]
-        flags = [*self._dependency_flags(package), *(f'--cfg=feature="{it}"' for it in features)]
-        return rustdoc_json(target["name"], Path(target["src_path"]), flags)
-
     def example_flags(self, package: str) -> list[str]:
         """The flags with which rustc finds the crates that an example of a package may use."""
         crate = self._library_target(package)["name"]
         library = self._libraries[self._members[package]["id"]]
-        return [*self._dependency_flags(package), f"--extern={crate}={library}"]
+        return [*self.dependency_flags(package), f"--extern={crate}={library}"]
 
-    def _library_target(self, package: str) -> Json:
-        if package not in self._members:
-            raise SystemExit(f"the workspace has no package {package}")
-        targets = self._members[package]["targets"]
-        return next(target for target in targets if "lib" in target["kind"])
-
-    def _dependency_flags(self, package: str) -> list[str]:
+    def dependency_flags(self, package: str) -> list[str]:
+        """Like `example_flags`, but without the library of the package itself."""
         folders = sorted({file.parent for file in self._libraries.values()})
         flags = [f"-Ldependency={folder}" for folder in folders]
         for dependency in self._dependencies[self._members[package]["id"]]:
             if library := self._libraries.get(dependency["pkg"]):
                 flags.append(f"--extern={dependency['name']}={library}")
         return flags
+
+    def _library_target(self, package: str) -> Json:
+        if package not in self._members:
+            raise SystemExit(f"the workspace has no package {package}")
+        targets = self._members[package]["targets"]
+        return next(target for target in targets if "lib" in target["kind"])
