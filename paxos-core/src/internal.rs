@@ -6,6 +6,7 @@ pub use crate::cluster::formation::{
     FoundingRounds, formed_membership, founding_membership, is_forming, refuses_clients,
     works_without_listed,
 };
+pub use crate::cluster::membership::comparable_address;
 pub use crate::drops::gate::{DropGate, GateDecision, GateOptions};
 pub use crate::drops::output::{DropOutput, DropStatus, HookWait, SlotWait};
 pub use crate::drops::stored::{DropLedger, FoundNote, SlotAttempt, SlotNote};

@@ -10,6 +10,7 @@ pub use shortfall::Shortfall;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -434,6 +435,21 @@ impl Membership {
         let others: Vec<_> =
             self.quorums.acceptors().filter(|node| !nodes.contains(node)).collect();
         !self.quorums.is_phase1(&others)
+    }
+}
+
+/// The one spelling of a `host:port` for comparisons. It is not for dialling, because it lacks the
+/// final dot of a name, without which the resolver tries its search domains.
+pub fn comparable_address(address: &str) -> String {
+    let address = address.trim().to_ascii_lowercase();
+    if let Ok(numeric) = address.parse::<SocketAddr>() {
+        return numeric.to_string();
+    }
+    match address.rsplit_once(':') {
+        Some((host, port)) => {
+            format!("{}:{}", host.trim_end_matches('.'), port.trim_start_matches('0'))
+        }
+        None => address,
     }
 }
 

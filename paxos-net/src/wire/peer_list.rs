@@ -1,9 +1,11 @@
 //! The addresses from which a cluster forms itself.
 
+use std::cmp::Ordering;
 use std::fmt;
 use std::net::SocketAddr;
 use std::str::FromStr;
 
+use paxos_core::internal::comparable_address;
 use paxos_core::membership::MEMBERS_MAX;
 use serde::{Deserialize, Serialize};
 
@@ -12,9 +14,10 @@ use crate::pki::variables::{VariableError, Variables, items};
 
 /// The value of `PAXOS_PEERS`: up to 64 entries `host:port`, with commas between them.
 ///
-/// The entries are normalised and sorted, so their order and their case do not matter. The first
-/// one founds a new cluster.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+/// The entries are normalised and sorted, so their order and their case do not matter. A name keeps
+/// its final dot for the resolver, but comparisons ignore that dot. The first entry founds a new
+/// cluster.
+#[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(into = "String", try_from = "String")]
 pub struct PeerList(Vec<String>);
 
@@ -35,7 +38,12 @@ impl PeerList {
 
     /// Whether an entry is this address, in any spelling.
     pub fn contains(&self, address: &str) -> bool {
-        Self::normalise(address).is_ok_and(|address| self.0.contains(&address))
+        self.0.iter().any(|entry| Self::is_same(entry, address))
+    }
+
+    /// Whether two texts are spellings of one address.
+    pub fn is_same(one: &str, other: &str) -> bool {
+        comparable_address(one) == comparable_address(other)
     }
 
     /// The spelling of an address in a list.
@@ -61,6 +69,30 @@ impl PeerList {
             )
         })
     }
+
+    fn comparable(&self) -> impl Iterator<Item = String> {
+        self.0.iter().map(|entry| comparable_address(entry))
+    }
+}
+
+impl PartialEq for PeerList {
+    fn eq(&self, other: &Self) -> bool {
+        self.cmp(other).is_eq()
+    }
+}
+
+impl Eq for PeerList {}
+
+impl PartialOrd for PeerList {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl Ord for PeerList {
+    fn cmp(&self, other: &Self) -> Ordering {
+        self.comparable().cmp(other.comparable())
+    }
 }
 
 fn is_name(host: &str) -> bool {
@@ -74,8 +106,10 @@ impl FromStr for PeerList {
     fn from_str(text: &str) -> Result<Self, String> {
         let addresses = items(text).take(MEMBERS_MAX + 1).map(Self::normalise);
         let mut addresses = addresses.collect::<Result<Vec<_>, _>>()?;
-        addresses.sort();
-        if let Some([twice, _]) = addresses.array_windows().find(|[one, next]| one == next) {
+        addresses.sort_by_cached_key(|address| comparable_address(address));
+        if let Some([twice, _]) =
+            addresses.array_windows().find(|[one, next]| Self::is_same(one, next))
+        {
             return Err(format!("it has {twice} twice: each peer needs its own address"));
         }
         if !(1..=MEMBERS_MAX).contains(&addresses.len()) {
@@ -118,6 +152,15 @@ mod tests {
         let peers: PeerList = " H2:07400, [0::1]:1\n h1.example.org.:7400,".parse().unwrap();
         assert_eq!(peers.to_string(), "[::1]:1,h1.example.org.:7400,h2:7400");
         assert!(peers.contains("H2:7400") && !peers.contains("h2:7401"));
+    }
+
+    #[test]
+    fn a_final_dot_is_kept_but_does_not_count() {
+        let peers: PeerList = "h1.:7400,h10:7400".parse().unwrap();
+        assert_eq!(peers.to_string(), "h10:7400,h1.:7400");
+        assert_eq!(peers, "h1:7400,h10.:7400".parse().unwrap());
+        assert!(peers.contains("h1:7400") && peers.contains("H10.:7400"));
+        assert!("h1:7400,h1.:7400".parse::<PeerList>().is_err());
     }
 
     #[test]
