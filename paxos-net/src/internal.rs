@@ -3,8 +3,9 @@
 use crate::Endpoint;
 pub use crate::client::backup::{add_member_addresses, compare_history, forget_backups};
 pub use crate::client::basis::SharedBasis;
+pub use crate::client::cluster_search::{ClusterSearch, SeveralClusters};
 pub use crate::client::discovery::{
-    Discovery, FoundMember, PeerAnswer, PeerAnswers, describe_silence,
+    Discovery, FoundMember, PeerAnswer, PeerAnswers, describe_answers, describe_silence,
 };
 pub use crate::client::drops::read_failure;
 pub use crate::client::error::is_timeout;
@@ -15,6 +16,7 @@ pub use crate::client::typed::execute_keyed;
 pub use crate::endpoint::dial::link::{end_former_lives, peer_versions};
 pub use crate::endpoint::state::socket::EndpointSocket;
 pub use crate::endpoint::waiting::{DiallingMembers, WaitingAnswer, WaitingEndpoint};
+pub use crate::pki::variables::VARIABLE_NAMES;
 #[cfg(feature = "secret")]
 pub use crate::pki::{secret::derive_authority, secret_authority::SecretAuthority};
 pub use crate::transport::busy_port::retry_while_in_use;

@@ -1,6 +1,7 @@
 //! Asks an address which node of which cluster it is.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,11 +11,13 @@ use quinn::Connection;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout_at};
 
+use super::cluster_search::OpenQuestions;
 use super::error::ClientError;
 use super::wire::handshake;
 use super::{bind, dial_config};
 use crate::pki::credentials::Credentials;
 use crate::pki::identity::{ANY_CLUSTER, Identity};
+use crate::transport::addresses;
 use crate::transport::dial::{self, DialError};
 use crate::transport::network::{Network, Sockets};
 use crate::transport::packets::DialConfig;
@@ -24,7 +27,7 @@ use crate::wire::codec::Codec;
 use crate::wire::discovery::{ANSWER_BYTES_MAX, DISCOVERY_ALPN, WaitingPeer};
 
 /// Time limit for the answer of one address.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// While an address is silent, a further handshake begins at this interval. QUIC repeats the first
 /// packet ever more rarely, and would notice a late host only after seconds.
@@ -33,6 +36,13 @@ const ATTEMPT_INTERVAL: Duration = Duration::from_millis(500);
 /// Asks addresses with one socket and one certificate.
 #[derive(Clone)]
 pub struct Discovery {
+    pub(super) asker: Asker,
+    pub(super) open: OpenQuestions,
+}
+
+/// The part of a [`Discovery`] that each of its questions needs.
+#[derive(Clone)]
+pub(super) struct Asker {
     quic: quinn::Endpoint,
     config: DialConfig,
     sockets: Arc<dyn Sockets>,
@@ -91,7 +101,8 @@ impl Discovery {
         let tls = tls::discovering(credentials)
             .map_err(|error| ClientError::Configuration(error.to_string()))?;
         let config = dial_config(tls, &network.entropy);
-        Ok(Discovery { quic: bind(network)?, config, sockets: network.sockets.clone() })
+        let asker = Asker { quic: bind(network)?, config, sockets: network.sockets.clone() };
+        Ok(Discovery { asker, open: OpenQuestions::default() })
     }
 
     /// Asks all addresses at once, until the deadline. Once `patience_after` returns a time for an
@@ -102,14 +113,25 @@ impl Discovery {
         deadline: Option<Instant>,
         patience_after: impl Fn(&PeerAnswer) -> Option<Duration>,
     ) -> PeerAnswers {
-        let mut deadline = deadline.unwrap_or_else(|| Instant::now() + ANSWER_TIMEOUT);
+        let deadline = deadline.unwrap_or_else(|| Instant::now() + ANSWER_TIMEOUT);
+        self.asker.ask_all(addresses, deadline, patience_after).await
+    }
+}
+
+impl Asker {
+    pub(super) async fn ask_all(
+        &self,
+        addresses: impl IntoIterator<Item = String>,
+        mut deadline: Instant,
+        patience_after: impl Fn(&PeerAnswer) -> Option<Duration>,
+    ) -> PeerAnswers {
         let mut answers = PeerAnswers::new();
         let mut asking = JoinSet::new();
         for address in addresses {
             let silent = DialError::Silent { address: address.clone() };
             if answers.insert(address.clone(), Err(silent)).is_none() {
-                let discovery = self.clone();
-                asking.spawn(async move { (discovery.ask(&address, deadline).await, address) });
+                let asker = self.clone();
+                asking.spawn(async move { (asker.ask(&address, deadline).await, address) });
             }
         }
         while let Ok(Some(joined)) = timeout_at(deadline, asking.join_next()).await {
@@ -122,8 +144,25 @@ impl Discovery {
         answers
     }
 
+    /// The IP addresses of a name that may stand for several hosts, and otherwise none. One address
+    /// of each family is usual for a single host.
+    pub(super) async fn hosts_behind(&self, address: &str) -> Vec<String> {
+        let (Ok(found), Ok(local)) = (addresses::lookup(address).await, self.quic.local_addr())
+        else {
+            return Vec::new();
+        };
+        let families = addresses::in_dial_order(found, local).into_iter();
+        let (v4, v6): (Vec<_>, Vec<_>) = families.partition(SocketAddr::is_ipv4);
+        let hosts = [v4, v6].into_iter().filter(|family| family.len() > 1).flatten();
+        hosts.map(|host| host.to_string()).collect()
+    }
+
     /// Returns the result of the first attempt that ends.
-    async fn ask(&self, address: &str, deadline: Instant) -> Result<PeerAnswer, DialError> {
+    pub(super) async fn ask(
+        &self,
+        address: &str,
+        deadline: Instant,
+    ) -> Result<PeerAnswer, DialError> {
         let mut attempts = JoinSet::new();
         loop {
             attempts.spawn(self.clone().attempt(address.to_owned(), deadline));
@@ -140,7 +179,7 @@ impl Discovery {
     }
 
     async fn attempt(self, address: String, deadline: Instant) -> Result<PeerAnswer, DialError> {
-        let Discovery { quic, config, sockets } = self;
+        let Asker { quic, config, sockets } = self;
         let addresses = [address.clone()];
         let connection =
             dial::connect(&quic, &sockets, config, ANY_CLUSTER, NodeId(0), &addresses, deadline)
@@ -182,6 +221,30 @@ async fn read_wait(connection: &Connection, address: &str) -> Result<WaitingPeer
     serde_json::from_slice(&text).map_err(|error| DialError::Failed(printable(error)))
 }
 
+/// What the addresses have answered, for people. Hosts that wait for one reason share a line.
+pub fn describe_answers(answers: &PeerAnswers) -> Vec<String> {
+    let mut lines = Vec::new();
+    let mut waiting = BTreeMap::<_, Vec<_>>::new();
+    for (address, answer) in answers {
+        match answer {
+            Ok(PeerAnswer::Member(member)) => {
+                lines.push(format!("{address} belongs to cluster {}", member.cluster));
+            }
+            Ok(PeerAnswer::Waiting(peer)) => {
+                waiting.entry(&peer.reason).or_default().push(address.as_str());
+            }
+            Err(error) => lines.push(describe_silence(address, error)),
+        }
+    }
+    for (reason, addresses) in waiting {
+        let verb = if addresses.len() == 1 { "waits" } else { "wait" };
+        // `printable` would cut off the end of a long reason, which has the command to run.
+        let reason = reason.replace(char::is_control, " ");
+        lines.push(format!("{} {verb} ({reason})", addresses.join(", ")));
+    }
+    lines
+}
+
 /// Why an address has given no answer, in the terms of the peers and the secret.
 pub fn describe_silence(address: &str, error: &DialError) -> String {
     match error {
@@ -197,6 +260,23 @@ pub fn describe_silence(address: &str, error: &DialError) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_shared_reason_is_printed_once_and_whole() {
+        let long = format!("{}: run `init`", "no cluster exists".repeat(100));
+        let answers = [("h1:1", &*long), ("h2:1", "its\nvolume is missing"), ("h3:1", &*long)];
+        let answers = answers.map(|(address, reason)| {
+            let terms =
+                serde_json::json!({"peers": "h1:1", "service": "", "policy": "", "restores": false});
+            let peer =
+                serde_json::json!({"address": address, "nonce": 1, "terms": terms, "reason": reason});
+            (address.to_owned(), Ok(PeerAnswer::Waiting(serde_json::from_value(peer).unwrap())))
+        });
+        assert_eq!(
+            describe_answers(&answers.into()),
+            ["h2:1 waits (its volume is missing)".to_owned(), format!("h1:1, h3:1 wait ({long})")]
+        );
+    }
 
     #[test]
     fn the_address_at_which_a_member_answers_replaces_older_ones() {

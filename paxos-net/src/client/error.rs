@@ -66,7 +66,7 @@ pub enum ClientError {
     Unreachable {
         /// How many were tried.
         total: usize,
-        /// The error of each node.
+        /// The error of each node. The id 0 stands for listed peers whose ids are unknown.
         reasons: BTreeMap<NodeId, String>,
     },
     /// No node learned the necessary slots in time.
@@ -296,8 +296,11 @@ fn exit_of_rejection(rejection: &Rejection) -> u8 {
 }
 
 fn join(reasons: &BTreeMap<NodeId, String>) -> String {
-    let all: Vec<_> =
-        reasons.iter().map(|(node, reason)| format!("node {}: {reason}", node.0)).collect();
+    let describe = |(node, reason): (&NodeId, &String)| match node.0 {
+        0 => reason.clone(),
+        node => format!("node {node}: {reason}"),
+    };
+    let all: Vec<_> = reasons.iter().map(describe).collect();
     if all.is_empty() { "no node has answered yet".to_owned() } else { all.join("; ") }
 }
 

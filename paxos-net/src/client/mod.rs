@@ -10,6 +10,7 @@ mod calls;
 mod client_of;
 mod cluster;
 mod cluster_file;
+pub(crate) mod cluster_search;
 mod cluster_status;
 mod delays;
 pub(crate) mod discovery;

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use paxos_core::encoding::marks::printable;
 use paxos_core::{ClusterId, NodeId};
 use tokio::time::{Instant, sleep};
 
 use super::calls::Boxed;
-use super::discovery::{Discovery, FoundMember, PeerAnswer, PeerAnswers, describe_silence};
+use super::cluster_search::{ClusterSearch, SeveralClusters};
+use super::discovery::{Discovery, FoundMember, PeerAnswer, PeerAnswers, describe_answers};
 use super::{Client, ClientConfig, ClientError};
 use crate::pki::credentials::Credentials;
 use crate::pki::variables::{VariableError, Variables};
@@ -18,9 +18,6 @@ use crate::wire::PeerList;
 /// The pause before the peers are asked again.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// Once a peer has answered, silent ones delay the client for at most this long.
-const FURTHER_ANSWERS: Duration = Duration::from_millis(500);
-
 /// What a client needs to find a cluster by its peers.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
@@ -29,7 +26,8 @@ pub struct PeerAccess {
     pub peers: PeerList,
     /// The certificate of the client.
     pub credentials: Credentials,
-    /// The only cluster to accept; `None`: the first one that answers.
+    /// The only cluster to accept; `None`: the only one that answers, or else the one with a
+    /// majority of the list.
     pub cluster: Option<ClusterId>,
 }
 
@@ -44,12 +42,17 @@ impl PeerAccess {
     /// `paxos-actors` enables.
     ///
     /// # Errors
-    /// If a variable is missing or invalid.
+    /// If a variable is missing, invalid or [unknown](Variables::check), or if the credential is
+    /// empty.
     pub fn from_variables(variables: Variables<'_>) -> Result<Self, VariableError> {
+        variables.check()?;
         PeerList::from_variables(variables)?;
         let credentials = match variables.secret("PAXOS_CREDENTIAL", Credentials::from_line)? {
             Some(credentials) => credentials,
-            None => admin_of_secret(variables)?,
+            None => {
+                refuse_empty_credential(variables)?;
+                admin_of_secret(variables)?
+            }
         };
         Self::with_credentials(variables, credentials)
     }
@@ -57,11 +60,12 @@ impl PeerAccess {
     /// Like [`PeerAccess::from_variables`], with these credentials.
     ///
     /// # Errors
-    /// If a variable is missing or invalid.
+    /// If a variable is missing, invalid or unknown.
     pub fn with_credentials(
         variables: Variables<'_>,
         credentials: Credentials,
     ) -> Result<Self, VariableError> {
+        variables.check()?;
         let peers = PeerList::from_variables(variables)?;
         Ok(PeerAccess { peers, credentials, cluster: variables.parse("PAXOS_CLUSTER_ID")? })
     }
@@ -72,6 +76,8 @@ impl PeerAccess {
     /// # Errors
     /// [`ClientError::Unreachable`] after `timeout`, with what each peer has said.
     /// [`ClientError::Certificate`] if all peers refuse the credentials.
+    /// [`ClientError::Configuration`] if several clusters answer, and neither `cluster` nor a
+    /// majority of the list decides.
     pub fn discover<'a>(
         &'a self,
         timeout: Duration,
@@ -82,18 +88,18 @@ impl PeerAccess {
             let discovery = Discovery::new(&self.credentials, network)?;
             let mut last = PeerAnswers::new();
             loop {
-                let patience = |answer: &PeerAnswer| match answer {
-                    PeerAnswer::Member(member)
-                        if self.accepts(member.cluster) && self.is_known_to(member) =>
+                let ClusterSearch { answers, found, several } =
+                    discovery.find_cluster(&self.peers, self.cluster, Some(deadline)).await;
+                if let Some(member) = found? {
+                    if let Some(several) = several
+                        && self.cluster.is_none()
                     {
-                        Some(Duration::ZERO)
+                        tracing::warn!(
+                            "{several}. This client uses {}, which has most of the listed hosts",
+                            member.cluster
+                        );
                     }
-                    _ => Some(FURTHER_ANSWERS),
-                };
-                let addresses = self.peers.addresses().to_vec();
-                let answers = discovery.ask_all(addresses, Some(deadline), patience).await;
-                if let Some(config) = self.config_of(&answers) {
-                    return Ok(config);
+                    return Ok(self.config_of(member));
                 }
                 let is_over = Instant::now() + RETRY_DELAY >= deadline;
                 for (address, answer) in answers {
@@ -104,10 +110,10 @@ impl PeerAccess {
                 }
                 let is_refusal = |answer| matches!(answer, &Err(DialError::Certificate(_)));
                 if last.values().all(is_refusal) {
-                    return Err(ClientError::Certificate(describe(&last).join("; ")));
+                    return Err(ClientError::Certificate(self.describe(&last)));
                 }
                 if is_over {
-                    let reasons = (1..).map(NodeId).zip(describe(&last)).collect();
+                    let reasons = [(NodeId(0), self.describe(&last))].into();
                     return Err(ClientError::Unreachable { total: last.len(), reasons });
                 }
                 sleep(RETRY_DELAY).await;
@@ -115,28 +121,20 @@ impl PeerAccess {
         })
     }
 
-    fn accepts(&self, cluster: ClusterId) -> bool {
-        self.cluster.is_none_or(|pinned| pinned == cluster)
+    fn config_of(&self, member: FoundMember) -> ClientConfig {
+        let config = ClientConfig::new(member.cluster, member.nodes, self.credentials.clone());
+        ClientConfig { service: member.service, ..config }
     }
 
-    /// Otherwise a listed peer may be a member that has moved, which only its own answer shows.
-    fn is_known_to(&self, member: &FoundMember) -> bool {
-        let listed = member.nodes.values().filter(|address| self.peers.contains(address));
-        listed.count() >= self.peers.addresses().len()
-    }
-
-    fn config_of(&self, answers: &PeerAnswers) -> Option<ClientConfig> {
-        answers.values().find_map(|answer| match answer {
-            Ok(PeerAnswer::Member(member)) if self.accepts(member.cluster) => {
-                let config = ClientConfig::new(
-                    member.cluster,
-                    member.addresses_in(answers),
-                    self.credentials.clone(),
-                );
-                Some(ClientConfig { service: member.service.clone(), ..config })
-            }
-            _ => None,
-        })
+    /// What the peers have said, if none of them is a member of an acceptable cluster.
+    fn describe(&self, answers: &PeerAnswers) -> String {
+        let mut lines = describe_answers(answers);
+        if let Some(pin) = self.cluster
+            && answers.values().any(|answer| matches!(answer, Ok(PeerAnswer::Member(_))))
+        {
+            lines.push(format!("PAXOS_CLUSTER_ID allows only cluster {pin}"));
+        }
+        lines.join("; ")
     }
 }
 
@@ -159,18 +157,23 @@ impl From<VariableError> for ClientError {
     }
 }
 
-fn describe(answers: &PeerAnswers) -> Vec<String> {
-    let describe = |(address, answer): (&String, &Result<_, _>)| match answer {
-        Ok(PeerAnswer::Member(member)) => {
-            format!(
-                "{address} belongs to cluster {}, not to that of PAXOS_CLUSTER_ID",
-                member.cluster
-            )
-        }
-        Ok(PeerAnswer::Waiting(peer)) => format!("{address} waits ({})", printable(&peer.reason)),
-        Err(error) => describe_silence(address, error),
-    };
-    answers.iter().map(describe).collect()
+impl From<SeveralClusters> for ClientError {
+    fn from(clusters: SeveralClusters) -> Self {
+        ClientError::Configuration(format!(
+            "{clusters}. Correct PAXOS_PEERS, stop the hosts of the wrong cluster, or choose one \
+             with PAXOS_CLUSTER_ID"
+        ))
+    }
+}
+
+/// An empty credential usually comes from a command that has failed, such as `$(cat FILE)`. With
+/// the secret in its place, the client would run as an admin.
+fn refuse_empty_credential(variables: Variables<'_>) -> Result<(), VariableError> {
+    let mut names = ["PAXOS_CREDENTIAL", "PAXOS_CREDENTIAL_FILE"].into_iter();
+    match names.find(|name| variables.is_empty(name)) {
+        Some(name) => Err(VariableError::new(name, "it is empty: give it a value, or unset it")),
+        None => Ok(()),
+    }
 }
 
 #[cfg(feature = "secret")]

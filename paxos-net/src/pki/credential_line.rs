@@ -12,6 +12,7 @@ use pem::Pem;
 use crate::pki::chain::Certificate;
 use crate::pki::credentials::{Credentials, CredentialsError};
 use crate::pki::leaf::Leaf;
+use crate::pki::variables::clean;
 
 const PREFIX: &str = "paxos1.";
 
@@ -24,7 +25,7 @@ impl Credentials {
     /// # Errors
     /// If the text is no such line, or is incomplete. The error does not quote it.
     pub fn from_line(line: &str) -> Result<Self, CredentialsError> {
-        let leaf = leaf_of(line.trim()).and_then(|leaf| Self::of_leaf(&leaf).ok());
+        let leaf = leaf_of(clean(line)).and_then(|leaf| Self::of_leaf(&leaf).ok());
         leaf.ok_or_else(|| CredentialsError::NotPem {
             path: PathBuf::from("credential"),
             error: "it is no complete line of `certs new`: copy the whole file of that name"
@@ -69,7 +70,7 @@ mod tests {
         let credentials = Credentials::of_leaf(&leaf).unwrap();
         let line = credentials.to_line();
         assert!(line.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte)));
-        let read = Credentials::from_line(&format!("{line}\r\n")).unwrap();
+        let read = Credentials::from_line(&format!("\u{feff}{line}\r\n")).unwrap();
         assert_eq!((read.identity(), read.report()), (&ada, credentials.report()));
         for length in 0..line.len() {
             assert!(Credentials::from_line(&line[..length]).is_err(), "{length}");

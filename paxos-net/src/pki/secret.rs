@@ -11,7 +11,7 @@ use crate::pki::certs::CertsError;
 use crate::pki::credentials::{self, Credentials, Serial};
 use crate::pki::identity::{ANY_CLUSTER, Identity};
 use crate::pki::secret_authority::{SecretAuthority, SecretBytes};
-use crate::pki::variables::{VariableError, Variables, items};
+use crate::pki::variables::{VariableError, Variables, clean, items};
 
 /// A rotation needs two.
 const SECRETS_MAX: usize = 4;
@@ -89,7 +89,7 @@ impl FromStr for ClusterSecret {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let mut secrets = Vec::new();
-        for item in items(text) {
+        for item in items(clean(text)) {
             let secret = bytes_of(item)?;
             if !secrets.contains(&secret) {
                 secrets.push(secret);
@@ -138,8 +138,7 @@ mod tests {
     const SECRET: &str = "9f2c41d07be85a3396c1f4e20d7a68b5c3e19047fa2b8d6e5104cb79a3f8e2d6";
 
     fn read(pairs: &[(&str, &str)]) -> Result<Option<ClusterSecret>, VariableError> {
-        let value_of = |name: &str| Some(pairs.iter().find(|pair| pair.0 == name)?.1.to_owned());
-        ClusterSecret::from_variables(Variables::new(&value_of))
+        ClusterSecret::from_variables(Variables::new(pairs))
     }
 
     /// A change of this hash would separate the nodes of two releases.
@@ -160,12 +159,13 @@ mod tests {
     }
 
     #[test]
-    fn a_file_may_have_a_byte_order_mark_and_line_ends() {
+    fn a_secret_may_have_a_byte_order_mark_and_line_ends() {
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(&file, format!("\u{feff}{SECRET}\r\n")).unwrap();
         let path = file.path().to_str().unwrap();
         assert_eq!(read(&[("PAXOS_SECRET_FILE", path)]).unwrap().unwrap().secrets.len(), 1);
         assert!(read(&[("PAXOS_SECRET_FILE", path), ("PAXOS_SECRET", SECRET)]).is_err());
+        assert!(read(&[("PAXOS_SECRET", &format!("\u{feff}{SECRET}\r\n"))]).unwrap().is_some());
         assert!(read(&[("PAXOS_SECRET", " ")]).unwrap().is_none());
     }
 

@@ -20,7 +20,7 @@ static LOOKUPS: Mutex<BTreeMap<String, Vec<oneshot::Sender<Resolved>>>> =
 /// Asks the resolver of the system. Its calls cannot be cancelled, and may take longer than a dial.
 /// So a later dial joins the lookup, which has its own thread: a runtime would wait for a blocking
 /// task before it stops.
-pub(super) async fn lookup(address: &str) -> Resolved {
+pub(crate) async fn lookup(address: &str) -> Resolved {
     if let Ok(numeric) = address.parse() {
         return Ok(vec![numeric]);
     }
@@ -42,7 +42,7 @@ pub(super) async fn lookup(address: &str) -> Resolved {
 
 /// The addresses that a socket on `local` can reach. The families take turns, so that many
 /// addresses of a broken family do not hide the other one (RFC 8305, section 4).
-pub(super) fn in_dial_order(found: Vec<SocketAddr>, local: SocketAddr) -> Vec<SocketAddr> {
+pub(crate) fn in_dial_order(found: Vec<SocketAddr>, local: SocketAddr) -> Vec<SocketAddr> {
     let local = canonical(local);
     let has_both_families = local.is_ipv6() && local.ip().is_unspecified();
     let mut turns: Vec<(usize, SocketAddr)> = Vec::new();

@@ -1,8 +1,10 @@
 //! The manual lists the exit codes, variables and metrics that the code has.
 
 use std::collections::BTreeSet;
+use std::path::PathBuf;
 
 use paxos_app::exit::Exit;
+use paxos_net::internal::VARIABLE_NAMES;
 
 use crate::markdown;
 use crate::repository::{read, root, rust_files};
@@ -13,12 +15,12 @@ fn documented(document: &str, title: &str) -> BTreeSet<String> {
     rows.iter().map(|row| row[0].trim_matches('`').to_owned()).collect()
 }
 
-/// The string literals below a folder that are one name with this prefix.
-fn literals(folder: &str, prefix: &str) -> BTreeSet<String> {
+/// The string literals in these files that are one name with this prefix.
+fn literals(files: impl IntoIterator<Item = PathBuf>, prefix: &str) -> BTreeSet<String> {
     let is_name = |text: &&str| {
         text.starts_with(prefix) && text.chars().all(|c| c.is_ascii_alphanumeric() || c == '_')
     };
-    let sources: String = rust_files(&root().join(folder)).iter().map(read).collect();
+    let sources: String = files.into_iter().map(read).collect();
     sources.split('"').filter(is_name).map(str::to_owned).collect()
 }
 
@@ -30,19 +32,25 @@ fn the_exit_codes_are_those_of_the_help() {
 }
 
 #[test]
-fn the_variables_are_those_of_the_code() {
+fn the_variables_are_those_of_the_table() {
     let mut documented = documented("docs/reference/configuration.md", "variable");
     documented.retain(|name| name.starts_with("PAXOS_"));
+    assert_eq!(documented, VARIABLE_NAMES.iter().copied().map(str::to_owned).collect());
+}
+
+#[test]
+fn the_table_of_variables_has_those_of_the_code() {
+    let is_table = |file: &PathBuf| file.ends_with("pki/variables.rs");
     let folders = ["apps", "paxos-actors/src", "paxos-net/src"];
-    let mut read: BTreeSet<_> =
-        folders.into_iter().flat_map(|folder| literals(folder, "PAXOS_")).collect();
-    // The code derives this name from that of the variable with the value.
-    read.insert("PAXOS_CREDENTIAL_FILE".to_owned());
-    assert_eq!(documented, read);
+    let files = folders.into_iter().flat_map(|folder| rust_files(&root().join(folder)));
+    let mut used = literals(files.filter(|file| !is_table(file)), "PAXOS_");
+    used.retain(|name| !"PAXOS_TEST_".starts_with(name.as_str()));
+    used.insert("PAXOS_RESTART_STATE".to_owned());
+    assert_eq!(used, VARIABLE_NAMES.iter().copied().map(str::to_owned).collect());
 }
 
 #[test]
 fn the_metrics_are_those_of_a_node() {
-    let metrics = literals("paxos-actors/src/monitor", "paxos_");
+    let metrics = literals(rust_files(&root().join("paxos-actors/src/monitor")), "paxos_");
     assert_eq!(documented("docs/reference/health.md", "metric"), metrics);
 }

@@ -7,8 +7,8 @@ use tracing_subscriber::EnvFilter;
 use crate::cli::output::{Output, OutputFormat};
 use crate::cli::stderr::{self, Stderr};
 
-/// Warnings about the certificate of the user, which every command prints.
-const ALWAYS: &str = "paxos_app::options=warn";
+/// Every command prints the warnings about the certificate of the user, and about a second cluster.
+const ALWAYS: &str = "paxos_app::options=warn,paxos_net::client::peer_access=warn";
 
 /// Starts logging. `RUST_LOG` sets the filter. Without it, `--quiet` and `--verbose` do, and
 /// `default_level` applies if neither is given.

@@ -39,19 +39,24 @@ pub(crate) fn own_node() -> Option<&'static str> {
     NUMBER.as_deref()
 }
 
-/// The configuration of a client of the peers. The certificate in the folder `identity` takes
-/// precedence over the variables.
-pub(crate) fn client_config(
-    identity: Option<&Path>,
-    timeout: Duration,
-) -> anyhow::Result<ClientConfig> {
+/// The list and the credentials in the variables. The certificate in the folder `identity` takes
+/// precedence. It asks no host.
+pub(crate) fn access(identity: Option<&Path>) -> anyhow::Result<PeerAccess> {
     let access = match identity {
         Some(folder) => {
             PeerAccess::with_credentials(Variables::ENVIRONMENT, Credentials::load(folder)?)
         }
         None => PeerAccess::from_variables(Variables::ENVIRONMENT),
     };
-    let access = access.map_err(ClientError::from)?;
+    Ok(access.map_err(ClientError::from)?)
+}
+
+/// The configuration of a client of the peers, with the credentials of [`access`].
+pub(crate) fn client_config(
+    identity: Option<&Path>,
+    timeout: Duration,
+) -> anyhow::Result<ClientConfig> {
+    let access = access(identity)?;
     if let Some(found) = DISCOVERED.get() {
         return Ok(ClientConfig { credentials: access.credentials, ..found.clone() });
     }
