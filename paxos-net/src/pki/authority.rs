@@ -23,6 +23,7 @@ use crate::pki::identity::{Identity, IdentityRole, server_name};
 use crate::pki::leaf::{
     AUTHORITY_FILE, AUTHORITY_KEY_FILE, CERTIFICATE_FILE, EARLIER_FILE, KEY_FILE, Leaf,
 };
+use crate::pki::validity::Validity;
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
@@ -179,18 +180,23 @@ impl Authority {
         life: Duration,
         names: &[HostName],
     ) -> Result<Leaf, CertsError> {
-        let key = KeyPair::generate_for(self.issuer().key().algorithm())?;
-        self.issue_for_key(identity, life, names, &key)
+        let validity = Validity::around_now(self.backdate, life);
+        self.issue_for_key(identity, validity, names, &self.new_key()?)
+    }
+
+    /// A key of the same type as the authority's.
+    pub(super) fn new_key(&self) -> Result<KeyPair, CertsError> {
+        Ok(KeyPair::generate_for(self.issuer().key().algorithm())?)
     }
 
     pub(super) fn issue_for_key(
         &self,
         identity: &Identity,
-        life: Duration,
+        validity: Validity,
         names: &[HostName],
         key: &KeyPair,
     ) -> Result<Leaf, CertsError> {
-        let certificate = self.certificate(identity, life, names, key)?;
+        let certificate = self.certificate(identity, validity, names, key)?;
         Ok(Leaf { certificate, key: key.serialize_pem(), authority: self.trusted()? })
     }
 
@@ -222,7 +228,8 @@ impl Authority {
             CertsError::Unusable { path: folder.to_owned(), error: error.to_string() }
         })?;
         self.update_trust(folder)?;
-        let certificate = self.certificate(credentials.identity(), life, names, &key)?;
+        let validity = Validity::around_now(self.backdate, life);
+        let certificate = self.certificate(credentials.identity(), validity, names, &key)?;
         // If the key is stolen, the earlier certificates have to be revoked too.
         let path = folder.join(CERTIFICATE_FILE);
         let earlier = folder.join(EARLIER_FILE);
@@ -300,13 +307,13 @@ impl Authority {
     fn certificate(
         &self,
         identity: &Identity,
-        life: Duration,
+        validity: Validity,
         names: &[HostName],
         key: &KeyPair,
     ) -> Result<String, CertsError> {
         let uri = identity.to_string();
         uri.parse::<Identity>()?;
-        let mut params = params(life, self.backdate)?;
+        let mut params = params(validity)?;
         params.distinguished_name.push(DnType::CommonName, identity.name());
         params.subject_alt_names.push(SanType::URI(uri.try_into()?));
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
@@ -326,7 +333,7 @@ impl Authority {
 
 impl Signer {
     fn create(cluster: ClusterId, keys: KeyKind) -> Result<Self, CertsError> {
-        let mut params = params(AUTHORITY_LIFE, BACKDATE)?;
+        let mut params = params(Validity::around_now(BACKDATE, AUTHORITY_LIFE))?;
         // A cluster may have several authorities over time, and they need different names.
         // Otherwise a certificate would be checked against the wrong authority and reported as
         // forged, not as unknown.
@@ -388,16 +395,15 @@ pub(super) fn describe_authority(params: &mut CertificateParams, name: String) {
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
 }
 
-fn params(validity: Duration, backdate: Duration) -> Result<CertificateParams, rcgen::Error> {
+fn params(validity: Validity) -> Result<CertificateParams, rcgen::Error> {
     let mut params = CertificateParams::new(Vec::new())?;
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let epoch = rcgen::date_time_ymd(1970, 1, 1);
-    params.not_before = epoch + now.saturating_sub(backdate);
-    params.not_after = epoch + (now + validity);
+    params.not_before = epoch + Duration::from_secs(validity.begins_s);
+    params.not_after = epoch + Duration::from_secs(validity.expires_s);
     params.distinguished_name = rcgen::DistinguishedName::new();
     // The serial number is positive and its first byte is never 0, so that it always has the same
     // length.
-    let mut serial = [0; 16];
+    let mut serial = [0; Serial::OWN_BYTES];
     getrandom::fill(&mut serial).map_err(|_| rcgen::Error::RingUnspecified)?;
     serial[0] = serial[0] & 0x3f | 0x40;
     params.serial_number = Some(SerialNumber::from_slice(&serial));

@@ -67,6 +67,29 @@ impl Serial {
     /// The maximum length in bytes (RFC 5280, section 4.1.2.2).
     const BYTES_MAX: usize = 20;
 
+    /// The length in bytes of all numbers that this program issues.
+    pub(crate) const OWN_BYTES: usize = 16;
+
+    /// Checks an entry of `PAXOS_REVOKED`, because a wrong number would silently revoke nothing.
+    /// Only with `has_further_authorities` can a certificate have a number of another length.
+    ///
+    /// # Errors
+    /// If the number is decimal, or if no trusted authority issues numbers of its length.
+    pub fn check_revocable(&self, has_further_authorities: bool) -> Result<(), String> {
+        let text = self.to_string();
+        let digits = 2 * Self::OWN_BYTES;
+        // One in 8 million hexadecimal numbers of 34 digits has no letter.
+        let is_decimal = text.len() > digits && text.bytes().all(|digit| digit.is_ascii_digit());
+        if text.len() == digits || (has_further_authorities && !is_decimal) {
+            return Ok(());
+        }
+        Err(format!(
+            "a number of {} digits would revoke nothing. Give all {digits} hexadecimal digits, as \
+             `certs new` has printed them",
+            text.len()
+        ))
+    }
+
     /// The number with these bytes.
     pub(crate) fn of(bytes: &[u8]) -> Self {
         Serial(bytes.to_vec())
@@ -420,6 +443,24 @@ mod tests {
         let authority = Authority::create(CLUSTER).unwrap();
         authority.issue(identity).unwrap().save(folder.path()).unwrap();
         folder
+    }
+
+    #[test]
+    fn a_decimal_or_shortened_serial_number_is_not_revocable() {
+        let serial = "4f2c41d07be85a3396c1f4e20d7a68b5";
+        let decimal = (u128::from_str_radix(serial, 16).unwrap() / 10).to_string();
+        let of_company = format!("{serial}0a0b0c0d");
+        for (text, alone, with_further) in [
+            (serial, true, true),
+            (&"4".repeat(32), true, true),
+            (&decimal, false, false),
+            (&serial[..16], false, true),
+            (&of_company, false, true),
+        ] {
+            let serial: Serial = text.parse().unwrap();
+            assert_eq!(serial.check_revocable(false).is_ok(), alone, "{text}");
+            assert_eq!(serial.check_revocable(true).is_ok(), with_further, "{text}");
+        }
     }
 
     #[test]

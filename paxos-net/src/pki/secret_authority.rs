@@ -1,12 +1,15 @@
 //! The certificate authority that each host derives from the secret of its cluster.
 //!
 //! Invariant: a secret gives the same key and the same certificate in every release.
+//!
+//! Invariant: a certificate that a process issues for itself does not depend on its clock. An
+//! expiry would protect nothing, because that process has the secret too.
 
 use std::collections::BTreeSet;
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use p256::ecdsa::signature::Signer as _;
 use p256::pkcs8::EncodePrivateKey;
@@ -20,15 +23,13 @@ use crate::pki::credentials::{Credentials, Serial};
 use crate::pki::host_name::HostName;
 use crate::pki::identity::Identity;
 use crate::pki::leaf::{AUTHORITY_FILE, CERTIFICATE_FILE, KEY_FILE, Leaf};
+use crate::pki::revocations::SECRET_AUTHORITY;
+use crate::pki::validity::Validity;
 
 pub(super) type SecretBytes = [u8; 32];
 
-/// A certificate is valid for this long before and after its creation. Each host issues its own,
-/// so its clock must not matter.
-const LIFE: Duration = Duration::from_hours(365 * 24);
-
-/// A node renews its certificate once fewer days are left.
-const DAYS_LEFT_MIN: i64 = 180;
+/// A certificate that expires is valid from this long before its creation, because clocks differ.
+const BACKDATE: Duration = Duration::from_hours(365 * 24);
 
 /// What precedes the seed of an Ed25519 key in PKCS #8 (RFC 8410, section 10.3).
 const ED25519_PREFIX: [u8; 16] =
@@ -55,7 +56,8 @@ impl SecretAuthority {
         further_trust: String,
     ) -> Result<Self, CertsError> {
         let signers = secrets.iter().map(|secret| signer_of(secret, keys));
-        let authority = Authority::of_signers(signers.collect::<Result<_, _>>()?, revoked, LIFE);
+        let authority =
+            Authority::of_signers(signers.collect::<Result<_, _>>()?, revoked, BACKDATE);
         Ok(SecretAuthority { authority, further_trust })
     }
 
@@ -64,7 +66,7 @@ impl SecretAuthority {
         &self.authority
     }
 
-    /// A new certificate with a new key.
+    /// A new certificate with a new key, for a user without the secret. It expires after `life`.
     ///
     /// # Errors
     /// See [`Authority::issue_for`].
@@ -72,12 +74,12 @@ impl SecretAuthority {
         Ok(self.with_further_trust(self.authority.issue_for(identity, life)?))
     }
 
-    /// New credentials that are stored nowhere.
+    /// New credentials for this process, which are stored nowhere.
     ///
     /// # Errors
     /// See [`Authority::issue_for`].
     pub fn credentials(&self, identity: &Identity) -> Result<Credentials, CertsError> {
-        Ok(Credentials::of_leaf(&self.issue(identity, LIFE)?)?)
+        Ok(Credentials::of_leaf(&self.own_leaf(identity, &[], &self.authority.new_key()?)?)?)
     }
 
     /// Gives the folder of a node a current certificate. It writes nothing if the folder has one,
@@ -97,10 +99,9 @@ impl SecretAuthority {
         fs::set_permissions(&key_path, Permissions::from_mode(0o600)).ok();
         let stored_key = certs::read(&key_path).ok().and_then(|pem| KeyPair::from_pem(&pem).ok());
         let leaf = match &stored_key {
-            Some(key) => self.authority.issue_for_key(identity, LIFE, names, key)?,
-            None => self.authority.issue_with_names(identity, LIFE, names)?,
+            Some(key) => self.own_leaf(identity, names, key)?,
+            None => self.own_leaf(identity, names, &self.authority.new_key()?)?,
         };
-        let leaf = self.with_further_trust(leaf);
         let fresh = Credentials::of_leaf(&leaf)?;
         if Credentials::load(folder).is_ok_and(|stored| self.is_as_good(&stored, &fresh)) {
             return Ok(());
@@ -112,14 +113,21 @@ impl SecretAuthority {
         certs::replace(&folder.join(CERTIFICATE_FILE), &leaf.certificate, 0o644)
     }
 
+    fn own_leaf(
+        &self,
+        identity: &Identity,
+        names: &[HostName],
+        key: &KeyPair,
+    ) -> Result<Leaf, CertsError> {
+        let leaf = self.authority.issue_for_key(identity, Validity::LASTING, names, key)?;
+        Ok(self.with_further_trust(leaf))
+    }
+
     fn is_as_good(&self, stored: &Credentials, fresh: &Credentials) -> bool {
-        let report = stored.report();
-        // A certificate that ends later than a new one was issued with a wrong clock.
-        let days_left = DAYS_LEFT_MIN..=fresh.report().days_left(SystemTime::now()) + 1;
         stored.identity() == fresh.identity()
             && stored.host_names() == fresh.host_names()
-            && report.trust == fresh.report().trust
-            && days_left.contains(&report.days_left(SystemTime::now()))
+            && stored.report().trust == fresh.report().trust
+            && stored.validities() == fresh.validities()
             && self.authority.has_signed(stored)
             && !self.authority.has_revoked(stored)
     }
@@ -174,7 +182,7 @@ fn params_of(key: &KeyPair) -> CertificateParams {
     let hash = digest(&SHA256, key.der_bytes());
     let tag = Serial::of(&hash.as_ref()[..8]);
     let mut params = CertificateParams::default();
-    describe_authority(&mut params, format!("paxos secret authority {tag}"));
+    describe_authority(&mut params, format!("{SECRET_AUTHORITY} {tag}"));
     params.serial_number = Some(SerialNumber::from_slice(&[&[0x40], tag.bytes()].concat()));
     params.not_before = rcgen::date_time_ymd(2000, 1, 1);
     params.not_after = rcgen::date_time_ymd(2200, 1, 1);
@@ -185,7 +193,10 @@ fn params_of(key: &KeyPair) -> CertificateParams {
 mod tests {
     use paxos_core::{ClusterId, NodeId};
 
+    use rustls_pki_types::UnixTime;
+
     use super::*;
+    use crate::transport::tls::verifier;
 
     fn authority(secrets: &[u8]) -> SecretAuthority {
         let secrets: Vec<_> = secrets.iter().map(|byte| [*byte; 32]).collect();
@@ -194,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_keeps_its_key_and_renews_only_an_outdated_certificate() {
+    fn a_node_keeps_its_key_and_replaces_only_an_outdated_certificate() {
         let folder = tempfile::tempdir().unwrap();
         let folder = folder.path();
         let node = Identity::peer(ClusterId(7), NodeId(1));
@@ -211,9 +222,44 @@ mod tests {
         assert_ne!(trusting_both, first);
         assert_ne!(serial_after(&[2, 1]), trusting_both);
 
-        authority(&[2, 1]).authority.renew(folder, Duration::from_hours(179 * 24)).unwrap();
+        // Release 0.5.0 has issued certificates for a year.
+        authority(&[2, 1]).authority.renew(folder, Duration::from_hours(365 * 24)).unwrap();
         serial_after(&[2, 1]);
-        assert!(Credentials::load(folder).unwrap().report().days_left(SystemTime::now()) >= 364);
+        assert_eq!(Credentials::load(folder).unwrap().validities()[0], Validity::LASTING);
         assert_eq!(fs::read(folder.join(KEY_FILE)).unwrap(), key);
+    }
+
+    fn accepts(node: &Credentials, caller: &Credentials, at: UnixTime) -> bool {
+        verifier(node).unwrap().verify_client_cert(&caller.chain()[0], &[], at).is_ok()
+    }
+
+    #[test]
+    fn only_the_certificates_of_users_depend_on_the_clock() {
+        let authority = authority(&[1]);
+        let node = authority.credentials(&Identity::peer(ClusterId(7), NodeId(1))).unwrap();
+        let ada = Identity::client(ClusterId(7), "ada").unwrap();
+        let user = authority.issue(&ada, Duration::from_hours(24)).unwrap();
+        let user = Credentials::of_leaf(&user).unwrap();
+        assert!(accepts(&node, &user, UnixTime::now()));
+        for years in [0, 20, 229] {
+            let at = UnixTime::since_unix_epoch(Duration::from_hours(years * 365 * 24));
+            assert!(accepts(&node, &node, at), "{years} years after 1970");
+            assert!(!accepts(&node, &user, at), "{years} years after 1970");
+        }
+    }
+
+    #[test]
+    fn a_revocation_applies_to_the_certificates_of_a_further_authority() {
+        let old = Authority::create(ClusterId(7)).unwrap();
+        let leaves = ["ada", "eve"]
+            .map(|name| old.issue(&Identity::client(ClusterId(7), name).unwrap()).unwrap());
+        let [ada, eve] = leaves.each_ref().map(|leaf| Credentials::of_leaf(leaf).unwrap());
+        let revoked = BTreeSet::from([eve.report().serial]);
+        let further = leaves[0].authority.clone();
+        let new =
+            SecretAuthority::derive(&[[1; 32]], KeyKind::default(), revoked, further).unwrap();
+        let node = new.credentials(&Identity::peer(ClusterId(7), NodeId(1))).unwrap();
+        assert!(accepts(&node, &ada, UnixTime::now()));
+        assert!(!accepts(&node, &eve, UnixTime::now()));
     }
 }

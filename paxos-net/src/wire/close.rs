@@ -9,6 +9,14 @@ use crate::wire::codec::ALPNS;
 /// The TLS alert no_application_protocol, as QUIC carries it.
 const NO_COMMON_PROTOCOL: u64 = 0x100 + 120;
 
+/// The TLS alert certificate_expired. It also stands for a certificate that is not valid yet.
+const CERTIFICATE_EXPIRED: u64 = 0x100 + 45;
+
+/// The end of the description of that alert. The text of TLS contains the present time, so a log
+/// would repeat it after each attempt.
+pub(crate) const OUTSIDE_DATES: &str =
+    "has expired or is not valid yet: check the clocks of both hosts, and then its dates";
+
 /// A reason to close a connection. The code is part of the protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Close {
@@ -97,6 +105,14 @@ pub(crate) fn describe(error: &ConnectionError) -> String {
             let text = String::from_utf8_lossy(&close.reason);
             format!("closed by the other side: {text} (code {})", close.error_code)
         }
+        ConnectionError::ConnectionClosed(close)
+            if u64::from(close.error_code) == CERTIFICATE_EXPIRED =>
+        {
+            format!("by the clock of the other side, our certificate {OUTSIDE_DATES}")
+        }
+        ConnectionError::TransportError(error) if u64::from(error.code) == CERTIFICATE_EXPIRED => {
+            format!("by the clock of this host, the other side's certificate {OUTSIDE_DATES}")
+        }
         ConnectionError::ConnectionClosed(close) if is_tls(u64::from(close.error_code)) => {
             let text = String::from_utf8_lossy(&close.reason);
             format!(
@@ -151,6 +167,18 @@ mod tests {
     use quinn::ConnectionClose;
 
     use super::*;
+
+    #[test]
+    fn an_error_about_a_date_names_the_clock_and_stays_the_same() {
+        let alert = rustls::AlertDescription::from(rustls::CertificateError::NotValidYet);
+        let error_code = TransportErrorCode::crypto(alert.into());
+        let texts = ["verification time 1", "verification time 2"].map(|reason| {
+            let close = ConnectionClose { error_code, frame_type: None, reason: reason.into() };
+            describe(&ConnectionError::ConnectionClosed(close))
+        });
+        assert!(texts[0].contains("by the clock of the other side"), "{texts:?}");
+        assert_eq!(texts[0], texts[1]);
+    }
 
     #[test]
     fn a_refused_connection_names_its_possible_causes() {
