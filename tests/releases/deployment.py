@@ -48,11 +48,6 @@ def free_port() -> int:
     raise Failed("no port is free")
 
 
-def environment() -> dict[str, str]:
-    """Keeps the commands away from a cluster that the shell of the user names."""
-    return {**os.environ, "PAXOS_CLUSTER": "cluster.toml"}
-
-
 class Deployment:
     """Runs all commands in the folder of the cluster. Kills its processes at the end of `with`."""
 
@@ -78,13 +73,20 @@ class Deployment:
             if (self.folder / "follow.log").exists():
                 print("backup:", *self.log("follow").splitlines()[-5:], sep="\n  ")
 
-    def attempt(self, line: str, program: Path | None = None) -> subprocess.CompletedProcess[str]:
+    def environment(self, node: int | None = None) -> dict[str, str]:
+        """The variables on the host of a node, or else those of an operator."""
+        # This keeps the commands away from a cluster that the shell of the user names.
+        return {**os.environ, "PAXOS_CLUSTER": "cluster.toml"}
+
+    def attempt(
+        self, line: str, program: Path | None = None, node: int | None = None
+    ) -> subprocess.CompletedProcess[str]:
         """Runs a command. Each ADDRESS in the line becomes a free address."""
         line = re.sub("ADDRESS", lambda _: f"{self.host}:{free_port()}", line)
         return subprocess.run(
             [program or self.program, *line.split()],
             cwd=self.folder,
-            env=environment(),
+            env=self.environment(node),
             stdin=subprocess.DEVNULL,
             capture_output=True,
             text=True,
@@ -120,13 +122,15 @@ class Deployment:
     def json(self, line: str, program: Path | None = None) -> Any:
         return json.loads(self.run(f"{line} -o json", program))
 
-    def spawn(self, name: str, line: str, program: Path | None = None) -> subprocess.Popen[bytes]:
+    def spawn(
+        self, name: str, line: str, program: Path | None = None, node: int | None = None
+    ) -> subprocess.Popen[bytes]:
         """Starts a command in the background. `log(name)` returns its output."""
         with (self.folder / f"{name}.log").open("wb") as log:
             process = subprocess.Popen(
                 [program or self.program, *line.split()],
                 cwd=self.folder,
-                env=environment(),
+                env=self.environment(node),
                 stdin=subprocess.PIPE,
                 stdout=log,
                 stderr=log,
@@ -149,8 +153,12 @@ class Deployment:
 
     def start(self, *nodes: int, program: Path | None = None) -> None:
         for node in nodes:
-            self.nodes[node] = self.spawn(f"node-{node}", self.serve_line(node), program)
+            self.launch(node, program)
         until(f"nodes {nodes} are ready", lambda: all(map(self.is_ready, nodes)))
+
+    def launch(self, node: int, program: Path | None = None) -> None:
+        """Like `start`, but does not wait."""
+        self.nodes[node] = self.spawn(f"node-{node}", self.serve_line(node), program, node)
 
     def rejoin(self, node: int, program: Path | None = None) -> None:
         """The node loses its disk, and returns as its next life."""

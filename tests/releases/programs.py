@@ -7,6 +7,7 @@ from pathlib import Path
 from deployment import require
 
 ROOT = Path(__file__).resolve().parents[2]
+RELEASE_BUILDS = ROOT / "target" / "releases"
 APPS = ("counter", "lock", "chat", "disk_kv", "sql")
 # The apps that an early release lacks.
 MISSING = {"24bdc03": ("disk_kv", "sql"), "056cc99": ("disk_kv", "sql"), "494ae4f": ("sql",)}
@@ -34,9 +35,22 @@ def folder_of(commit: str, prebuilt: Path | None) -> Path:
     return prebuilt.resolve()
 
 
+def file_of(commit: str, path: str) -> str:
+    line = ["git", "show", f"{commit}:{path}"]
+    shown = subprocess.run(line, cwd=ROOT, capture_output=True, text=True, check=False)
+    require(shown.returncode == 0, f"git has no {path} in {commit}: try git fetch --unshallow")
+    return shown.stdout
+
+
+def program_of(commit: str, name: str) -> Path:
+    """One program of a release. Builds them all unless it exists."""
+    program = RELEASE_BUILDS / commit / "bin" / name
+    return program if program.is_file() else of_release(commit) / name
+
+
 def of_release(commit: str) -> Path:
     """The folder with the programs of a release. They are built once."""
-    folder = ROOT / "target" / "releases" / commit / "bin"
+    folder = RELEASE_BUILDS / commit / "bin"
     if all((folder / name).is_file() for name in names(commit)):
         return folder
     archive = subprocess.run(["git", "archive", commit], cwd=ROOT, capture_output=True, check=False)

@@ -34,6 +34,25 @@ def start_old(cluster: Deployment) -> None:
     execute(cluster, "CREATE TABLE t (x); INSERT INTO t VALUES ('first')")
 
 
+def fill_by_old_rules(cluster: Deployment, old: Path) -> list[str]:
+    """Holds a cluster of 0.3.0 before its switch. Node 3 has yet to run the changed statements."""
+    with cluster.using(old):
+        start_old(cluster)
+        await_new_framework(cluster, old)
+    cluster.kill_all()
+    cluster.settings(1).write_text("hold_upgrade = true\n")
+    cluster.start(*NODES)
+    execute(cluster, "INSERT INTO t VALUES ('held')")
+    cluster.await_caught_up()
+    cluster.stop(3)
+    replies = [execute(cluster, sql) for sql in CHANGED]
+    require("sqrt" in replies[0], f"the new rules apply: {replies}")
+    execute(cluster, "INSERT INTO t VALUES ('last')")
+    cluster.kill_all()
+    lines = [*ROWS, statement("query", "SELECT sql FROM sqlite_schema WHERE name = 't'")]
+    return [f"{line} --via {node} --read linearizable" for node in NODES for line in lines]
+
+
 def change_rules(old: Path, new: Path, folder: Path) -> None:
     with Deployment(old, folder / "cluster") as cluster:
         start_old(cluster)

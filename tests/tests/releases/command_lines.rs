@@ -1,4 +1,4 @@
-//! Every flag and value of a release is still accepted.
+//! Every flag and value of the last release is still accepted.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -6,7 +6,7 @@ use std::fs;
 use paxos_tests::processes::output::run_command;
 
 use crate::sample_cluster::{SampleCluster, program_command};
-use crate::samples::{releases, sample};
+use crate::samples::{NEWEST, sample};
 
 #[test]
 #[ignore = "slow: .ci/run 'slow tests'"]
@@ -20,8 +20,7 @@ fn all_recorded_flags_and_values_are_accepted() {
     assert!(!is_accepted("counter get --read soon --help"));
     assert!(!is_accepted("leadership run l9 phi 1 --help"));
 
-    let read = |release| fs::read_to_string(sample(release, "command-lines.txt")).unwrap();
-    let text: String = releases().map(read).collect();
+    let text = fs::read_to_string(sample(NEWEST, "command-lines.txt")).unwrap();
     let mut refused: BTreeSet<_> = text.lines().collect();
     refused.retain(|line| !is_accepted(line));
     assert!(refused.is_empty(), "{refused:#?}");

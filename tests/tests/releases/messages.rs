@@ -1,4 +1,4 @@
-//! The messages of each release keep their bytes and their meaning.
+//! The messages of the last release, and the log entries of all, keep their bytes and meaning.
 
 use std::fs;
 
@@ -11,49 +11,52 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::answers::is_kept;
-use crate::samples::{FIRST, releases, sample};
+use crate::samples::{NEWEST, from_hex, is_earlier, releases_since_0_2, sample};
 
 #[test]
 fn messages_keep_both_encodings() {
-    for release in releases() {
-        for line in fs::read_to_string(sample(release, "messages.txt")).unwrap().lines() {
-            let (kind, encodings) = line.split_once(' ').unwrap();
-            let (hex, json) = encodings.split_once(' ').unwrap();
-            let byte = |at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap();
-            let digits = if hex == "-" { 0 } else { hex.len() };
-            let bytes: Vec<_> = (0..digits).step_by(2).map(byte).collect();
-            match kind {
-                // A node of the first release must not be mistaken for a later one.
-                "Hello" if release == FIRST => {
-                    assert!(Codec::Binary.decode::<Hello>(&bytes).is_err())
-                }
-                "Hello" => assert_same::<Hello>(&bytes, json),
-                "HelloAnswer" => assert_same::<HelloAnswer>(&bytes, json),
-                "ClientHello" => assert_same::<ClientHello>(&bytes, json),
-                "ClientWelcome" => assert_same::<ClientWelcome>(&bytes, json),
-                "ClientRequest" => assert_same::<ClientRequest>(&bytes, json),
-                "ClientResponse" => assert_same::<ClientResponse>(&bytes, json),
-                "Message" => assert_same::<Message>(&bytes, json),
-                "Relay" => assert_same::<Relay>(&bytes, json),
-                "ExtendedMessage" => {
-                    assert_same::<VersionEnvelope<ExtendedMessage>>(&bytes, json);
-                    let sent: VersionEnvelope<ExtendedMessage> =
-                        Codec::Binary.decode(&bytes).unwrap();
-                    assert_eq!(sent.body.since(), sent.version, "{json}");
-                }
-                "ExtendedEntry" => {
-                    assert_same::<VersionEnvelope<ExtendedEntry>>(&bytes, json);
-                    assert_eq!(ExtendedEntry::decode(&bytes).expect(json).encode(), bytes);
-                }
-                "ExtendedCall" => assert_eq!(encoded_again::<ExtendedCall>(json), json),
-                // A response may gain fields.
-                "ExtendedResponse" => {
-                    let new = encoded_again::<ExtendedResponse>(json);
-                    let is_kept = is_kept(&json.parse().unwrap(), &new.parse().unwrap());
-                    assert!(is_kept, "{json}\n{new}");
-                }
-                _ => panic!("unknown type: {line}"),
+    assert_kept(NEWEST, "messages.txt");
+}
+
+/// Logs keep their entries for good, unlike the connections of older releases.
+#[test]
+fn log_entries_of_earlier_releases_keep_their_bytes() {
+    for release in releases_since_0_2().filter(is_earlier) {
+        assert_kept(release, "log-entries.txt");
+    }
+}
+
+fn assert_kept(release: &str, file: &str) {
+    for line in fs::read_to_string(sample(release, file)).unwrap().lines() {
+        let (kind, encodings) = line.split_once(' ').unwrap();
+        let (hex, json) = encodings.split_once(' ').unwrap();
+        let bytes = if hex == "-" { Vec::new() } else { from_hex(hex) };
+        match kind {
+            "Hello" => assert_same::<Hello>(&bytes, json),
+            "HelloAnswer" => assert_same::<HelloAnswer>(&bytes, json),
+            "ClientHello" => assert_same::<ClientHello>(&bytes, json),
+            "ClientWelcome" => assert_same::<ClientWelcome>(&bytes, json),
+            "ClientRequest" => assert_same::<ClientRequest>(&bytes, json),
+            "ClientResponse" => assert_same::<ClientResponse>(&bytes, json),
+            "Message" => assert_same::<Message>(&bytes, json),
+            "Relay" => assert_same::<Relay>(&bytes, json),
+            "ExtendedMessage" => {
+                assert_same::<VersionEnvelope<ExtendedMessage>>(&bytes, json);
+                let sent: VersionEnvelope<ExtendedMessage> = Codec::Binary.decode(&bytes).unwrap();
+                assert_eq!(sent.body.since(), sent.version, "{json}");
             }
+            "ExtendedEntry" => {
+                assert_same::<VersionEnvelope<ExtendedEntry>>(&bytes, json);
+                assert_eq!(ExtendedEntry::decode(&bytes).expect(json).encode(), bytes);
+            }
+            "ExtendedCall" => assert_eq!(encoded_again::<ExtendedCall>(json), json),
+            // A response may gain fields.
+            "ExtendedResponse" => {
+                let new = encoded_again::<ExtendedResponse>(json);
+                let is_kept = is_kept(&json.parse().unwrap(), &new.parse().unwrap());
+                assert!(is_kept, "{json}\n{new}");
+            }
+            _ => panic!("unknown type: {line}"),
         }
     }
 }

@@ -24,6 +24,8 @@ use crate::samples::{FIRST, sample};
 /// A cluster in a temporary folder, in which all its commands run.
 pub struct SampleCluster {
     app: &'static str,
+    /// The variables that name a cluster without a cluster file.
+    variables: Vec<(&'static str, &'static str)>,
     processes: Vec<Process>,
     folder: TempDir,
 }
@@ -55,6 +57,35 @@ impl SampleCluster {
 
     /// Copies the recorded data directories, and starts no node. `folder` begins with the app.
     pub fn unpack(release: &str, folder: &'static str) -> Self {
+        let cluster = Self::extract(release, folder);
+        let file = sample(release, folder).join("cluster.toml");
+        fs::copy(file, cluster.path("cluster.toml")).unwrap();
+        cluster
+    }
+
+    /// Starts the recorded folders of hosts with their recorded list and secret.
+    #[cfg(target_os = "linux")]
+    pub fn open_formed(
+        release: &str,
+        folder: &'static str,
+        peers: &'static str,
+        secret: &'static str,
+    ) -> Self {
+        let mut cluster = Self::extract(release, folder);
+        cluster.variables = vec![("PAXOS_PEERS", peers), ("PAXOS_SECRET", secret)];
+        for (node, address) in (1..).zip(peers.split(',')) {
+            let mut serve = cluster.command("serve --until-stdin-closes");
+            serve.env("PAXOS_DIR", cluster.path(&format!("node-{node}")));
+            serve.env("PAXOS_ADDRESS", address);
+            cluster.processes.push(Process::start(serve));
+        }
+        for process in &mut cluster.processes {
+            process.wait_for_line(" ready ");
+        }
+        cluster
+    }
+
+    fn extract(release: &str, folder: &'static str) -> Self {
         let cluster = Self::empty(folder.split('/').next().unwrap());
         let recorded = sample(release, folder);
         let mut tar = Command::new("tar");
@@ -62,7 +93,6 @@ impl SampleCluster {
             .arg(recorded.join("data.tar.gz"))
             .current_dir(cluster.folder.path());
         run_command(tar).assert_ok();
-        fs::copy(recorded.join("cluster.toml"), cluster.path("cluster.toml")).unwrap();
         cluster
     }
 
@@ -153,7 +183,8 @@ impl SampleCluster {
     }
 
     pub fn empty(app: &'static str) -> Self {
-        SampleCluster { app, processes: Vec::new(), folder: tempfile::tempdir().unwrap() }
+        let folder = tempfile::tempdir().unwrap();
+        SampleCluster { app, variables: Vec::new(), processes: Vec::new(), folder }
     }
 
     fn migrate(&self, node: u64) {
@@ -171,7 +202,7 @@ impl SampleCluster {
     fn command(&self, line: &str) -> Command {
         let word = |word: &str| if word == "ADDRESS" { free_address() } else { word.to_owned() };
         let mut command = program_command(self.app, line.split(' ').map(word));
-        command.current_dir(self.folder.path());
+        command.current_dir(self.folder.path()).envs(self.variables.iter().copied());
         command
     }
 
