@@ -1,10 +1,11 @@
 """The exit codes and JSON outputs of commands, and their comparison between releases."""
 
+import copy
 import json
 from pathlib import Path
 from typing import Any, TypedDict
 
-from deployment import PATIENT, Deployment, require
+from deployment import PATIENT, Deployment, require, until
 
 # Fields whose values depend on the moment of the call.
 VOLATILE = {"slot", "held_ms", "left_ms", "waited_ms"}
@@ -36,22 +37,34 @@ def ask_restored(program: Path, backup: Path, folder: Path, lines: list[str]) ->
         (folder / "backup").symlink_to(backup)
         cluster.run("restore backup --nodes ADDRESS")
         cluster.start(1)
+        if cluster.is_since("0.6.0") and any(line.startswith("acquire") for line in lines):
+            probe = f"run waited -w 10 {PATIENT} -- true"
+            until("the restored service grants", lambda: cluster.attempt(probe).returncode == 0)
         return ask(cluster, lines)
 
 
-def expect_new_tokens(old: list[Answer], new: list[Answer]) -> None:
-    """Corrects the answers of a restored lock service: each restore has its own numbers."""
-    first_number = new[-1]["output"][0]["token"]
-    require(10**15 <= first_number < 2**53, f"the first token after a restore is {first_number}")
-    listing, *acquisitions = (one["output"][0] for one in old[-3:])
-    for session, acquired in enumerate(acquisitions, first_number):
-        acquired.update(token=first_number, session=session)
-    for lock in listing["locks"]:
+def with_new_tokens(old: list[Answer], new: list[Answer]) -> list[Answer]:
+    """The answers of a lock service with the numbers of the grants in `new`.
+
+    After a restore, and from version 5 of the service on, new tokens and sessions are dates.
+    """
+    old = copy.deepcopy(old)
+    old_listing, *old_grants = (one["output"][0] for one in old[-3:])
+    new_listing, *new_grants = (one["output"][0] for one in new[-3:])
+    for before, after in zip(old_grants, new_grants, strict=True):
+        before.update(token=as_date(after["token"]), session=as_date(after["session"]))
+    for before, after in zip(old_listing["locks"], new_listing["locks"], strict=True):
         # These two locks have passed to their waiting sessions.
-        if lock["name"] in ("snapshot", "tail"):
-            lock["last"] = first_number
-            if "holder" in lock:
-                lock["holder"]["token"] = first_number
+        if before["name"] in ("snapshot", "tail"):
+            before["last"] = as_date(after["last"])
+            if "holder" in before:
+                before["holder"]["token"] = after["last"]
+    return old
+
+
+def as_date(number: int) -> int:
+    require(10**15 <= number < 2**53, f"{number} is no date in microseconds")
+    return number
 
 
 def require_same(old: list[Answer], new: list[Answer]) -> None:

@@ -132,9 +132,9 @@ def await_new_framework(cluster: Deployment, new: Path) -> None:
 
 
 @contextmanager
-def long_lived_client(cluster: Deployment) -> Iterator[None]:
+def long_lived_client(cluster: Deployment, source: str = "cluster.toml") -> Iterator[None]:
     """One process keeps its session and its connections through all restarts."""
-    line = "torture --cluster cluster.toml --clients 1 --until-stdin-closes"
+    line = f"torture --cluster {source} --clients 1 --until-stdin-closes"
     client = cluster.spawn("torture", line)
     yield
     client.communicate(timeout=TIMEOUT)
