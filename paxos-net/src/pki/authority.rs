@@ -180,7 +180,7 @@ impl Authority {
         life: Duration,
         names: &[HostName],
     ) -> Result<Leaf, CertsError> {
-        let validity = Validity::around_now(self.backdate, life);
+        let validity = around_now(self.backdate, life);
         self.issue_for_key(identity, validity, names, &self.new_key()?)
     }
 
@@ -228,7 +228,7 @@ impl Authority {
             CertsError::Unusable { path: folder.to_owned(), error: error.to_string() }
         })?;
         self.update_trust(folder)?;
-        let validity = Validity::around_now(self.backdate, life);
+        let validity = around_now(self.backdate, life);
         let certificate = self.certificate(credentials.identity(), validity, names, &key)?;
         // If the key is stolen, the earlier certificates have to be revoked too.
         let path = folder.join(CERTIFICATE_FILE);
@@ -333,7 +333,7 @@ impl Authority {
 
 impl Signer {
     fn create(cluster: ClusterId, keys: KeyKind) -> Result<Self, CertsError> {
-        let mut params = params(Validity::around_now(BACKDATE, AUTHORITY_LIFE))?;
+        let mut params = params(around_now(BACKDATE, AUTHORITY_LIFE))?;
         // A cluster may have several authorities over time, and they need different names.
         // Otherwise a certificate would be checked against the wrong authority and reported as
         // forged, not as unknown.
@@ -393,6 +393,13 @@ pub(super) fn describe_authority(params: &mut CertificateParams, name: String) {
     params.distinguished_name.push(DnType::CommonName, name);
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+}
+
+/// From `before` the present time of this host until `after` it.
+fn around_now(before: Duration, after: Duration) -> Validity {
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    let begins_s = now.saturating_sub(before).as_secs();
+    Validity { begins_s, expires_s: now.saturating_add(after).as_secs() }
 }
 
 fn params(validity: Validity) -> Result<CertificateParams, rcgen::Error> {

@@ -1,6 +1,6 @@
 //! The lifetime of a certificate, and when the warnings about its end begin.
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use serde::{Deserialize, Serialize};
 
@@ -53,13 +53,6 @@ impl Validity {
     #[cfg(feature = "secret")]
     pub(super) const LASTING: Validity = Validity { begins_s: 0, expires_s: 7_258_118_400 };
 
-    /// From `before` the present time of this host until `after` it.
-    pub(super) fn around_now(before: Duration, after: Duration) -> Self {
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        let begins_s = now.saturating_sub(before).as_secs();
-        Validity { begins_s, expires_s: now.saturating_add(after).as_secs() }
-    }
-
     /// When the warnings begin, in seconds since 1970: with the last quarter of the lifetime, but
     /// at most 60 days before its end.
     pub fn warns_from_s(self) -> u64 {
@@ -85,6 +78,8 @@ impl Validity {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
 
     fn days(begins: u64, expires: u64) -> Validity {
