@@ -1,6 +1,7 @@
 //! Gives each part of the graph its options.
 
 use paxos_core::internal::RoleAssembly;
+use paxos_core::internal::is_forming;
 use paxos_core::upkeep::{ReplicaSummary, UpkeepOptions};
 use paxos_core::{
     Acceptor, AcceptorOptions, Election, FrameworkVersion, Learner, Proposer, ProposerOptions,
@@ -60,6 +61,7 @@ pub(super) fn upkeep(
     options.stored = stored;
     options.offered = if settings.hold_upgrade { stored } else { FrameworkVersion::LATEST };
     options.initial_lease = run.genesis.lease;
+    options.is_of_formation = is_forming(&run.genesis);
     options.priority = settings.priority;
     options.has_fixed_timers = settings.timers == TimerMode::Fixed;
     options.suspect_after = cluster.election.suspect_after;

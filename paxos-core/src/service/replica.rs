@@ -239,6 +239,10 @@ impl<S: StateMachine> Replica<S> {
     }
 
     fn report(&mut self, deadline: Option<Time>) -> Option<LocalMessage> {
+        // A restored cluster has no date while it forms, and its timers must not run without one.
+        if self.extension.first_number > 0 && self.date().is_none() {
+            return None;
+        }
         let at = deadline.map(|deadline| self.extension.offsets.stamp(deadline));
         let passed = at.is_some_and(|at| at <= self.stamp);
         let is_new = passed || self.reported_deadline != Some(at);

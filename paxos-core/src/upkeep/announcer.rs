@@ -21,6 +21,10 @@ const NOTABLE_ERROR: Duration = Duration::from_secs(10);
 /// The clock of a peer counts as set back if its dates stay earlier for this long.
 const SET_BACK_AFTER: Duration = Duration::from_secs(5);
 
+/// The date of a peer counts for this long. The clock of a silent peer may have been corrected
+/// since, so it must not help the next wrong clock to move the date.
+const READING_AGE_MAX: Duration = Duration::from_secs(5);
+
 /// Two clocks drift apart by at most one part in this many: 200 ppm.
 const DRIFT_ONE_IN: u32 = 5000;
 
@@ -36,9 +40,9 @@ pub(super) const RETRY: Duration = Duration::from_millis(10);
 /// The part of a node that proposes [`ExtendedEntry::Announce`]. The driver calls
 /// [`propose`](Self::propose) when the node is elected, before any command, and then periodically.
 ///
-/// The date is the median of the clocks of the nodes, so a minority of wrong clocks has no effect,
-/// even if the leader has one. Of two middle clocks the earlier one counts: the date can catch up
-/// later, but never go back.
+/// The date is the median of the clocks that have reported within 5 s, so a minority of wrong
+/// clocks has no effect, even if the leader has one. Of two middle clocks the earlier one counts:
+/// the date can catch up later, but never go back.
 ///
 /// Invariant: time alone causes at most one announcement per day, after the first few. Only a jump
 /// of the clocks or a new lag of the applied date is corrected beyond that.
@@ -74,6 +78,10 @@ impl Reading {
     fn date_at(&self, now: Time) -> Duration {
         self.date.saturating_add(now.since(self.at))
     }
+
+    fn is_fresh(&self, now: Time) -> bool {
+        now.since(self.at) <= READING_AGE_MAX
+    }
 }
 
 impl Announcer {
@@ -108,13 +116,19 @@ impl Announcer {
     /// Invariant: a reading that is ahead of the own clock is replaced at once. A corrected clock
     /// must not help the next wrong one to move the date, which never goes back.
     pub(super) fn on_report(&mut self, now: Time, own: Duration, peer: NodeId, date: Duration) {
-        let may_be_late = self.peers.get(&peer).is_some_and(|known| {
+        if let Some(known) = self.peers.get_mut(&peer) {
             let expected = known.date_at(now);
-            expected.saturating_sub(date) > TOLERANCE && expected.saturating_sub(own) <= TOLERANCE
-        });
-        if !may_be_late || now.since(*self.doubted.entry(peer).or_insert(now)) >= SET_BACK_AFTER {
-            self.on_date(now, peer, date);
+            let lateness = expected.saturating_sub(date);
+            // A peer that returns with a much earlier date has had its clock corrected.
+            let may_be_late = lateness > TOLERANCE
+                && expected.saturating_sub(own) <= TOLERANCE
+                && (known.is_fresh(now) || lateness <= LATENESS_MAX);
+            if may_be_late && now.since(*self.doubted.entry(peer).or_insert(now)) < SET_BACK_AFTER {
+                *known = Reading { date: expected, at: now };
+                return;
+            }
         }
+        self.on_date(now, peer, date);
     }
 
     /// Forgets the nodes that are no longer peers.
@@ -123,9 +137,14 @@ impl Announcer {
         self.doubted.retain(|peer, _| peers.contains(peer));
     }
 
-    /// The peers whose dates are known.
-    pub(super) fn peers(&self) -> impl Iterator<Item = &NodeId> {
-        self.peers.keys()
+    /// The peers whose dates count now.
+    pub(super) fn peers(&self, now: Time) -> impl Iterator<Item = &NodeId> {
+        self.peers.iter().filter(move |(_, reading)| reading.is_fresh(now)).map(|(peer, _)| peer)
+    }
+
+    /// Whether commands need an announcement, even if the clocks have not moved.
+    pub(super) fn is_needed(&self, ballot: Ballot, version: u32) -> bool {
+        self.must_correct || self.proposed.is_none_or(|(under, _)| under != (ballot, version))
     }
 
     /// The corrections of an earlier leadership say nothing about the next one.
@@ -240,8 +259,8 @@ impl Announcer {
     }
 
     fn median(&self, now: Time, own: Duration) -> Duration {
-        let mut dates: Vec<_> =
-            self.peers.values().map(|peer| peer.date_at(now)).chain([own]).collect();
+        let fresh = self.peers.values().filter(|peer| peer.is_fresh(now));
+        let mut dates: Vec<_> = fresh.map(|peer| peer.date_at(now)).chain([own]).collect();
         dates.sort();
         dates[(dates.len() - 1) / 2]
     }

@@ -82,7 +82,8 @@ impl Upkeep {
     ) {
         let Some(replica) = self.status.replica else { return };
         let may_propose = self.proposes_under(readings).is_some()
-            && self.upgrader.required() >= FrameworkVersion::V2;
+            && self.upgrader.required() >= FrameworkVersion::V2
+            && !self.is_forming();
         let quorum = if may_propose { quorum } else { None };
         if let Some(change) = self.tuner.propose(readings.now, replica.lease, quorum) {
             let proposal = Duty::Setting.propose(ExtendedEntry::Lease(change).encode());

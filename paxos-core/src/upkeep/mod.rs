@@ -41,6 +41,7 @@ use self::condition::Condition;
 use self::routing::Duty;
 use crate::base::ids::{Ballot, NodeId, Slot, Time};
 use crate::base::version::FrameworkVersion;
+use crate::cluster::formation::refuses_clients;
 use crate::extension::ExtendedMessage;
 use crate::extension::announcement::ServiceTypes;
 use crate::extension::drops::DropEntry;
@@ -84,6 +85,8 @@ pub struct UpkeepOptions {
     pub suspect_after: Duration,
     /// A call into the service that lasts this long raises an alarm. Default: 5 s.
     pub blocked_after: Duration,
+    /// Whether the cluster has begun with its founder as the only voter. Default: false.
+    pub is_of_formation: bool,
 }
 
 impl UpkeepOptions {
@@ -100,6 +103,7 @@ impl UpkeepOptions {
             has_fixed_timers: false,
             suspect_after: Duration::from_millis(250),
             blocked_after: condition::BLOCKED_AFTER,
+            is_of_formation: false,
         }
     }
 }
@@ -178,7 +182,8 @@ impl Upkeep {
     /// input is [`UpkeepInput::Measured`], which names the peers.
     ///
     /// Invariant: [`UpkeepEffect::Leader`] follows the announcement of a new leadership, so that
-    /// its first command has the date.
+    /// its first command has the date. A cluster that forms is the exception: it takes no commands,
+    /// and its learners need the leader for their rejoin.
     pub fn handle(&mut self, readings: Readings, input: UpkeepInput, out: &mut Vec<UpkeepEffect>) {
         self.on_input(readings, input, out);
         let reports = self.report_at <= readings.now;
@@ -325,7 +330,9 @@ impl Upkeep {
     fn report(&mut self, readings: Readings, out: &mut Vec<UpkeepEffect>) {
         self.report_at = readings.now.after(REPORT_INTERVAL);
         self.status.date_error = match (self.status.first_batch, &self.status.replica) {
-            (Some(_), Some(replica)) => self.announcer.error(readings.now, readings.date, replica),
+            (Some(_), Some(replica)) if self.has_dates_of_electors(readings.now) => {
+                self.announcer.error(readings.now, readings.date, replica)
+            }
             _ => None,
         };
         self.list_alarms();
@@ -346,10 +353,14 @@ impl Upkeep {
         if !std::mem::replace(&mut self.announces_dates, true) {
             out.push(UpkeepEffect::Roles(ExtendedInput::AnnouncesDates));
         }
-        if let Some(ballot) = self.proposes_under(readings)
-            && !self.awaits_dates(readings.now)
-        {
-            let version = self.members.configurations.at(self.next()).service_version;
+        let Some(ballot) = self.proposes_under(readings) else { return };
+        if self.is_forming() || self.awaits_dates(readings.now) {
+            return;
+        }
+        let version = self.members.configurations.at(self.next()).service_version;
+        // A quorum of phase 2 can be the leader alone. Its dates suffice only where commands would
+        // wait otherwise.
+        if self.announcer.is_needed(ballot, version) || self.has_dates_of_electors(readings.now) {
             let due = self.announcer.propose(readings.now, ballot, readings.date, version);
             out.extend(due.map(|message| with_ticket(message, Duty::Date)));
         }
@@ -363,14 +374,25 @@ impl Upkeep {
             return false;
         }
         let configurations = &self.members.configurations;
-        let known = || self.announcer.peers().chain([&self.options.me]);
-        if configurations.at(self.next()).quorums.is_phase1(known()) {
+        let known = || self.announcer.peers(now).chain([&self.options.me]);
+        if self.has_dates_of_electors(now) {
             return false;
         }
         // The members of a slot at which the replica waits may have left since.
         let can_choose =
             configurations.from(self.next()).any(|members| members.quorums.is_phase2(known()));
         now < self.dates_until || !can_choose
+    }
+
+    /// Whether the dates that count now are those of a quorum of phase 1.
+    fn has_dates_of_electors(&self, now: Time) -> bool {
+        let known = self.announcer.peers(now).chain([&self.options.me]);
+        self.members.configurations.at(self.next()).quorums.is_phase1(known)
+    }
+
+    /// The founder is a quorum by itself then, so its clock alone would set the date.
+    fn is_forming(&self) -> bool {
+        self.options.is_of_formation && refuses_clients(&self.members.configurations, self.next())
     }
 
     fn upgrade_framework(&mut self, readings: Readings, out: &mut Vec<UpkeepEffect>) {
@@ -392,7 +414,7 @@ impl Upkeep {
         let is_due = self.first_batch_at.take_if(|at| *at <= readings.now).is_some();
         if is_due && self.leads_under().is_some() && self.status.first_batch.is_none() {
             self.first_batch_at = Some(readings.now.after(FIRST_BATCH_TIMEOUT));
-            if !readings.is_log_full && !self.status.drops.awaits_slot() {
+            if !readings.is_log_full && !self.status.drops.awaits_slot() && !self.is_forming() {
                 out.push(UpkeepEffect::Local(Duty::FirstBatch.propose(Bytes::new())));
             }
         }

@@ -45,6 +45,11 @@ fn announcer() -> Announcer {
 fn announced<S: StateMachine>() -> Replica<S> {
     let membership = Membership::of_voters([(NodeId(1), String::new())]).unwrap();
     let mut replica = Replica::new(Configurations::genesis(membership.with_service(S::NAME, 1)));
+    announce(&mut replica);
+    replica
+}
+
+fn announce<S: StateMachine>(replica: &mut Replica<S>) {
     let Some(LocalMessage::Propose { proposal: Proposal::Commands(bytes), .. }) =
         announcer().propose(Time(0), LEADER, DATE, 1)
     else {
@@ -52,7 +57,6 @@ fn announced<S: StateMachine>() -> Replica<S> {
     };
     let batch = Batch { stamp: Time(0), by: LEADER, bytes };
     replica.apply(replica.next(), &Value::Commands(batch)).unwrap();
-    replica
 }
 
 #[test]
@@ -75,6 +79,15 @@ fn a_restored_cluster_forgets_the_date_and_its_time_advances_under_lower_ballots
     replica.begin_cluster(replica.configurations().clone(), 1000);
     replica.apply(replica.next(), &tick(1, 200)).unwrap();
     assert_eq!((replica.time(), replica.date()), (Time(200), None));
+}
+
+#[test]
+fn a_restored_cluster_asks_for_no_batch_before_it_has_a_date() {
+    let mut replica = announced::<Original>();
+    replica.begin_cluster(replica.configurations().clone(), 1000);
+    assert!(replica.report_deadline_or_tick().is_none());
+    announce(&mut replica);
+    assert!(replica.report_deadline_or_tick().is_some());
 }
 
 #[test]

@@ -2,15 +2,16 @@
 
 use std::time::Duration;
 
+use paxos_core::internal::founding_membership;
 use paxos_core::{
-    AcceptorMessage, Announcer, Ballot, Effect, ExtendedEffect, ExtendedEntry, ExtendedInput,
-    FrameworkVersion, Learner, LearnerMessage, LearnerOptions, LocalMessage, Message, NodeId,
-    Proposal, Proposer, ProposerOptions, Record, Recovered, Refusal, Replica, Restored, Role, Slot,
-    Time, Value,
+    AcceptorMessage, Announcer, Ballot, Configurations, Effect, ExtendedEffect, ExtendedEntry,
+    ExtendedInput, FrameworkVersion, Learner, LearnerMessage, LearnerOptions, LocalMessage,
+    Message, NodeId, Promise, Proposal, Proposer, ProposerMessage, ProposerOptions, Record,
+    Recovered, Refusal, Replica, Restored, Role, Slot, Time, Value,
 };
 
 use crate::sum::Sum;
-use crate::support::{advance, campaign, elect, genesis, leader, receive};
+use crate::support::{advance, campaign, elect, genesis, leader, receive, voters};
 use crate::values::batch;
 
 const ME: NodeId = NodeId(1);
@@ -64,6 +65,25 @@ fn a_leader_reports_its_stamps_with_its_date_and_when_a_late_batch_raises_them()
     advance(&mut leader, 60, 4, 9_000_000);
     let raised = ExtendedEffect::Stamps { stamp: Time(9_000_000), at: Time(60) };
     assert_eq!(leader.poll_extended(), Some(raised));
+}
+
+#[test]
+fn while_a_cluster_forms_the_probe_of_a_rejoin_gets_a_slot_but_no_batch() {
+    let forming = Configurations::genesis(founding_membership(&voters(3)).unwrap());
+    let mut founder = Proposer::new(ME, 1, ProposerOptions::default(), forming);
+    founder.handle_extended(Time(10), &ExtendedInput::AnnouncesDates, &mut Vec::new());
+    campaign(&mut founder, 20);
+    let ballot = founder.ballot().unwrap();
+    let promise =
+        Promise { ballot, first: Slot::FIRST, next: None, trimmed: Slot(0), accepted: Vec::new() };
+    receive(&mut founder, 30, 1, Message::Proposer(ProposerMessage::Promise(promise)));
+    assert_eq!(stamp(&mut founder, 31), None, "a command needs the date");
+
+    let probe =
+        LocalMessage::Propose { ticket: 7, proposal: Proposal::Commands(Default::default()) };
+    let effects = receive(&mut founder, 32, 1, Message::Local(probe));
+    assert!(effects.contains(&Effect::Proposed { ticket: 7, slot: Slot(2) }), "{effects:?}");
+    assert_eq!(proposed(&effects), Some(&Value::Noop));
 }
 
 #[test]

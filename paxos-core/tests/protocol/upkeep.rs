@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use paxos_core::internal::founding_membership;
+use paxos_core::internal::is_forming;
 use paxos_core::upkeep::{
     AppliedSlots, Readings, ReplicaSummary, SettingRefusal, UpkeepEffect, UpkeepInput,
     UpkeepOptions, UpkeepStatus,
@@ -45,11 +47,13 @@ impl Leader {
     }
 
     fn of(membership: Membership, stored: FrameworkVersion) -> Self {
+        let is_of_formation = is_forming(&membership);
         let configurations = Configurations::genesis(membership);
         let replica = Replica::<Sum>::new(configurations.clone());
         let mut options = UpkeepOptions::new(ME, 1, Replica::<Sum>::types());
         options.initial_lease = 100 * MS;
         options.stored = stored;
+        options.is_of_formation = is_of_formation;
         let upkeep = Upkeep::new(
             options,
             MembershipStatus { configurations, settled: true },
@@ -164,11 +168,57 @@ fn a_leader_that_is_ahead_announces_nothing_when_its_links_are_closed() {
         leader.hear_date(2, EARLIER_DATE);
         leader.hear_date(3, EARLIER_DATE);
         let effects = leader.lead_under(BALLOT);
-        leader.commit(&effects, 5000 * MS);
-        let effects = leader.handle(UpkeepInput::Measured(Measurements::default()));
         leader.commit(&effects, MS);
-        assert!(leader.replica.date().unwrap() < DATE, "{effects:?}");
+        for _ in 0..3 {
+            let effects = leader.handle(UpkeepInput::Measured(Measurements::default()));
+            leader.commit(&effects, 4000 * MS);
+            assert!(leader.replica.date().unwrap() < DATE, "{effects:?}");
+        }
     }
+}
+
+#[test]
+fn a_founder_that_is_ahead_announces_no_date_until_its_peers_vote() {
+    let forming = founding_membership(&voters(3)).unwrap();
+    let mut leader = Leader::of(forming.clone(), FrameworkVersion::LATEST);
+    let effects = leader.lead_under(BALLOT);
+    assert!(serves(&effects), "the learners need the leader for their rejoin: {effects:?}");
+    leader.commit(&effects, MS);
+    assert_eq!(leader.replica.date(), None);
+
+    let chain = vec![(Slot::FIRST, forming), (leader.replica.next(), voters(3))];
+    let configurations = Configurations::try_from(chain).unwrap();
+    let mut effects =
+        leader.handle(UpkeepInput::Members(MembershipStatus { configurations, settled: true }));
+    effects.extend(leader.hear_date(2, EARLIER_DATE));
+    leader.commit(&effects, MS);
+    assert_eq!(leader.replica.date(), Some(EARLIER_DATE));
+}
+
+#[test]
+fn a_new_leader_waits_if_the_dates_of_its_peers_are_older_than_five_seconds() {
+    for (age, is_fresh) in [(5000 * MS, true), (5001 * MS, false)] {
+        let mut leader = Leader::start(3, FrameworkVersion::LATEST);
+        leader.hear_date(2, DATE);
+        leader.now = Time(0).after(age);
+        assert_eq!(serves(&leader.lead_under(BALLOT)), is_fresh, "{age:?}");
+    }
+}
+
+#[test]
+fn the_wrong_clock_of_a_silent_peer_does_not_help_the_next_wrong_one() {
+    assert_eq!(error_after(&[(0, 3, 90_000), (6, 2, 90_000)]), 0);
+}
+
+#[test]
+fn a_peer_that_returns_with_a_corrected_clock_does_not_help_a_leader_that_is_ahead() {
+    let mut leader = Leader::start(3, FrameworkVersion::LATEST);
+    leader.hear_date(2, DATE);
+    leader.now = Time(0).after(6000 * MS);
+    leader.hear_date(2, EARLIER_DATE);
+    let effects = leader.lead_under(BALLOT);
+    leader.commit(&effects, Duration::ZERO);
+    assert_eq!(leader.replica.date(), Some(EARLIER_DATE));
 }
 
 /// By how many ms the date of a new leader with a right clock is ahead. Before its election, it got

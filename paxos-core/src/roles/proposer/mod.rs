@@ -19,6 +19,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::base::ids::{Ballot, NodeId, Slot, Time};
+use crate::cluster::formation::is_forming;
 use crate::cluster::membership::Configurations;
 use crate::cluster::status::Status;
 use crate::protocol::effect::{Effect, ExtendedEffect, ExtendedInput, Input, Refusal, Role};
@@ -315,7 +316,15 @@ impl Proposer {
             } else if let Some(waiting) = self.queue.pop_front() {
                 let ticket = waiting.ticket;
                 let lacks_date = self.announces_dates && !leadership.has_date;
-                if waiting.has_commands() && (lacks_date || waiting.has_waited_too_long(now)) {
+                // A cluster that forms has no date, but each rejoin needs a slot for its probe. A
+                // batch would call the hooks of the service without a date, so it gets a no-op.
+                let is_early_probe = lacks_date
+                    && waiting.is_empty_batch()
+                    && is_forming(self.configurations.at(slot));
+                if waiting.has_commands()
+                    && !is_early_probe
+                    && (lacks_date || waiting.has_waited_too_long(now))
+                {
                     out.push(Effect::Refuse { ticket, refusal: Refusal::Busy });
                     continue;
                 }
@@ -324,7 +333,11 @@ impl Proposer {
                     leadership.must_report_clock = true;
                 }
                 out.push(Effect::Proposed { ticket, slot });
-                waiting.into_value(now, leadership.stamp(now), leadership.ballot)
+                if is_early_probe {
+                    Value::Noop
+                } else {
+                    waiting.into_value(now, leadership.stamp(now), leadership.ballot)
+                }
             } else if leadership.first_proposed.is_none() || slot < self.configurations.newest().0 {
                 // The first slot of a leadership is filled immediately. So are the slots before a
                 // membership change takes effect: otherwise the change would wait for commands.

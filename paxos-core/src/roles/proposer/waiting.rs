@@ -33,6 +33,10 @@ impl WaitingProposal {
         VersionEnvelope::split(bytes).is_none()
     }
 
+    pub(super) fn is_empty_batch(&self) -> bool {
+        matches!(&self.proposal, Proposal::Commands(bytes) if bytes.is_empty())
+    }
+
     pub(super) fn is_announcement(&self) -> bool {
         self.announcement().is_some()
     }

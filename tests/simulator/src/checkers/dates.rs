@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use paxos_core::{Ballot, Configurations, NodeId, Time};
+use paxos_core::{Ballot, Configurations, NodeId, Quorums, Slot, Time};
 
 /// The quality of a date that a process has received or read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -15,22 +15,30 @@ pub enum Reading {
     Right(Duration),
 }
 
+/// A reading counts for this long after its arrival.
+const READING_AGE_MAX: Duration = Duration::from_secs(5);
+
 /// Checks the announcements of one process. All clocks must run at the right rate.
 #[derive(Debug, Default)]
 pub struct Dates {
-    readings: BTreeMap<NodeId, Reading>,
+    /// The last reading of each clock, and the real date of its arrival.
+    readings: BTreeMap<NodeId, (Reading, Duration)>,
     members: Vec<NodeId>,
+    /// The quorums of all memberships that the process knows.
+    quorums: Vec<Quorums>,
 }
 
 impl Dates {
-    /// The process learns the date of a node, which may be its own.
-    pub fn read(&mut self, node: NodeId, reading: Reading) {
-        self.readings.insert(node, reading);
+    /// The process learns the date of a node, which may be its own, at the `real` date.
+    pub fn read(&mut self, node: NodeId, reading: Reading, real: Duration) {
+        self.readings.insert(node, (reading, real));
     }
 
     /// The process learns its memberships.
     pub fn set_members(&mut self, configurations: &Configurations) {
         self.members = configurations.newest().1.members.keys().copied().collect();
+        let memberships = configurations.from(Slot::FIRST);
+        self.quorums = memberships.map(|membership| membership.quorums.clone()).collect();
     }
 
     /// The process forgets all nodes but these and its members.
@@ -38,17 +46,27 @@ impl Dates {
         self.readings.retain(|node, _| nodes.contains(node) || self.members.contains(node));
     }
 
-    /// The process announces a date. If most clocks that it knows are right, the date lags the
-    /// `real` one by at most the transit time of their readings.
+    /// The process announces a date. Its fresh readings must be those of a quorum. If most of them
+    /// are right, the date lags the `real` one by at most the transit time of their readings.
     ///
     /// # Errors
     /// A description of the violation.
     pub fn announced(&self, date: Duration, real: Duration) -> Result<(), String> {
-        let transits = self.readings.values().filter_map(|reading| match reading {
+        let fresh =
+            self.readings.iter().filter(|(_, (_, arrival))| real - *arrival <= READING_AGE_MAX);
+        let nodes: Vec<_> = fresh.clone().map(|(node, _)| *node).collect();
+        if !self
+            .quorums
+            .iter()
+            .any(|quorums| quorums.is_phase1(&nodes) || quorums.is_phase2(&nodes))
+        {
+            return Err(format!("date: {date:?} is announced with the clocks of only {nodes:?}"));
+        }
+        let transits = fresh.filter_map(|(_, (reading, _))| match reading {
             Reading::Right(transit) => Some(*transit),
             Reading::Wrong => None,
         });
-        let most_are_right = 2 * transits.clone().count() > self.readings.len();
+        let most_are_right = 2 * transits.clone().count() > nodes.len();
         let earliest = real - transits.max().unwrap_or_default();
         // Excluded: a process that has heard of no majority of right clocks. The date is a median,
         // so it may be wrong then.

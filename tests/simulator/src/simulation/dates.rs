@@ -33,8 +33,9 @@ impl World<'_> {
         } else {
             Reading::Right(self.real_date() - date)
         };
+        let real = self.real_date();
         if let Some(running) = self.running.get_mut(&node) {
-            running.dates.read(of, reading);
+            running.dates.read(of, reading, real);
         }
     }
 
