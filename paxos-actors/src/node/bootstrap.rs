@@ -278,9 +278,9 @@ pub enum InitError {
     /// The system provides no random numbers.
     #[error("the system provides no random numbers: {0}")]
     Random(getrandom::Error),
-    /// The clock of this machine is wrong, or behind that of the previous restore.
+    /// The clock of this machine is before 2001 or after 2112.
     #[error(
-        "the clock of this machine is wrong, or behind the previous restore. A restored cluster \
+        "the clock of this machine is wrong: it is before 2001 or after 2112. A restored cluster \
          takes its first token from it: set the clock, and try again"
     )]
     Clock,

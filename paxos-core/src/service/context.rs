@@ -12,6 +12,10 @@ use crate::encoding::{Encoding, marks};
 use crate::service::access::AccessContext;
 use crate::service::events::{Event, Position};
 
+/// The year 2112 in microseconds since 1970. It leaves 2^52 numbers below 2^53, up to which JSON
+/// parsers are exact.
+const DATE_NUMBER_MAX: u64 = 1 << 52;
+
 /// The context of a call. It has the same contents on every node, and it publishes events.
 #[derive(Debug)]
 pub struct Context<'a> {
@@ -23,6 +27,10 @@ pub struct Context<'a> {
     pub time: Time,
     /// The version of the service that the cluster runs in this slot.
     pub version: u32,
+    /// The name of the service that has this version. The example services need it for new rules:
+    /// as a part of another service, they get the name and the version of that service.
+    #[doc(hidden)]
+    pub service: &'static str,
     /// The session of the command; 0 in calls without a command.
     pub session: SessionId,
     /// The [identity](AccessContext::identity) of the caller; empty in calls without a command.
@@ -51,6 +59,7 @@ pub struct SavedContext {
     index: u32,
     time: Time,
     version: u32,
+    service: &'static str,
     session: SessionId,
     identity: String,
     framework: FrameworkVersion,
@@ -74,6 +83,7 @@ impl<'a> Context<'a> {
             index: 0,
             time,
             version: 1,
+            service: "",
             session,
             identity,
             events,
@@ -90,6 +100,12 @@ impl<'a> Context<'a> {
     #[must_use]
     pub fn with_date(self, date: Duration) -> Self {
         Context { date: Some(date), ..self }
+    }
+
+    /// Replaces the date, for a test that passes this context on to a part of its service.
+    #[doc(hidden)]
+    pub fn set_date(&mut self, date: Option<Duration>) {
+        self.date = date;
     }
 
     /// The same context for a service with this encoding, for tests that decode its events.
@@ -127,6 +143,13 @@ impl<'a> Context<'a> {
     /// leases with [`time`](Self::time).
     pub fn date(&self) -> Option<Duration> {
         self.date
+    }
+
+    /// The number that tokens and first slots take from a date: its microseconds. `None` after
+    /// 2112, because a wrong clock must not use up the numbers.
+    #[doc(hidden)]
+    pub fn number_of_date(date: Duration) -> Option<u64> {
+        u64::try_from(date.as_micros()).ok().filter(|number| *number <= DATE_NUMBER_MAX)
     }
 
     /// The argument of the last [`on_restore`](crate::StateMachine::on_restore), or 1 if the
@@ -184,6 +207,7 @@ impl<'a> Context<'a> {
             encoding,
             date,
             first_number,
+            service: self.service,
             framework: self.framework,
         }
     }
@@ -195,7 +219,16 @@ impl SavedContext {
         let SavedContext { slot, index, time, version, session, encoding, date, .. } = *self;
         let mut events = Vec::new();
         let context = Context::new(slot, time, session, &self.identity, &mut events);
-        let SavedContext { first_number, framework, .. } = *self;
-        call(&mut Context { index, version, encoding, date, first_number, framework, ..context })
+        let SavedContext { service, first_number, framework, .. } = *self;
+        call(&mut Context {
+            index,
+            version,
+            service,
+            encoding,
+            date,
+            first_number,
+            framework,
+            ..context
+        })
     }
 }

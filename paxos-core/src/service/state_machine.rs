@@ -298,7 +298,8 @@ pub trait StateMachine: Default + Serialize + DeserializeOwned + Send + 'static 
     /// The old cluster may have handed out further ids or tokens after the backup. Raise each such
     /// counter to `first_number`, so that no number is used twice. It is the time of the restore in
     /// microseconds since 1970, so it also rises with each restore of the same backup, and stays
-    /// below 2^53. Default: does nothing.
+    /// below 2^53. If the slot or the date of the backup is later, it is one day above that.
+    /// Default: does nothing.
     fn on_restore(&mut self, first_number: u64) {
         let _ = first_number;
     }

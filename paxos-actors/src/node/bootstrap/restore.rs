@@ -1,14 +1,14 @@
 //! Creates a new cluster from the snapshot of another one.
 
 use std::io::{self, Read, Seek, SeekFrom, Write};
-use std::ops::RangeInclusive;
 use std::path::Path;
 use std::time::Duration;
 
 use bytes::Bytes;
 use paxos_core::service::replica::service_of_snapshot;
 use paxos_core::{
-    Configurations, Membership, Record, Replica, RestoreError, Slot, StateMachine, newest_version,
+    Configurations, Context, Membership, Record, Replica, RestoreError, Slot, StateMachine,
+    newest_version,
 };
 
 use super::{ExtendedInitOptions, InitError, InitOptions, create, plan};
@@ -20,9 +20,15 @@ use crate::log::{
 use crate::node::legacy;
 use crate::runtime::clock::Clock;
 
-/// The years 2001 to 2112 in microseconds since 1970. It leaves 2^52 numbers below 2^53, up to
-/// which JSON parsers are exact.
-const FIRST_NUMBERS: RangeInclusive<u64> = 1_000_000_000_000_000..=1 << 52;
+/// The name of this module in the log and in `RUST_LOG`.
+const LOG_TARGET: &str = "paxos_actors::restore";
+
+/// The year 2001 in microseconds since 1970. A clock that shows less has never been set.
+const FIRST_NUMBER_MIN: u64 = 1_000_000_000_000_000;
+
+/// A day in microseconds. A restore leaves this many numbers to the cluster of a backup from the
+/// future, which may have continued after the backup.
+const FUTURE_MARGIN: u64 = 24 * 3600 * 1_000_000;
 
 /// Creates a cluster that starts with the state of another cluster's snapshot. `state` is the
 /// result of [`Snapshots::state_of`]. The new cluster has a new id and new certificates, so its
@@ -85,6 +91,8 @@ pub(crate) type ExportSource<'a> = &'a mut dyn FnMut(&mut dyn Write) -> io::Resu
 /// The snapshot with which a new cluster begins.
 pub(crate) struct FirstState {
     pub(crate) genesis: Membership,
+    /// For the operator, if the backup is later than the clock of this host.
+    pub(crate) warning: Option<String>,
     next: Slot,
     state: Bytes,
 }
@@ -108,6 +116,9 @@ fn restore<S: StateMachine>(
     let cluster =
         NewCluster { genesis, overrides_lease: extended.overrides_lease, clock: Clock::Machine };
     let first = FirstState::new::<S>(state, export.is_some(), cluster)?;
+    if let Some(warning) = &first.warning {
+        tracing::warn!(target: LOG_TARGET, "{warning}");
+    }
     let mut plan = plan(options, extended, S::NAME, first.genesis.service_version)?;
     plan.genesis = first.genesis.clone();
     create(options, plan, |identity, data| first.write(identity, data, &mut export))
@@ -142,13 +153,14 @@ impl FirstState {
         if old_lease.is_zero() && !cluster.overrides_lease {
             genesis.lease = Duration::ZERO;
         }
-        let first_number = first_number(cluster.clock.date(), replica.next())?;
+        let (first_number, warning) =
+            first_number(cluster.clock.date(), replica.next(), replica.date())?;
         replica.begin_cluster(Configurations::genesis(genesis.clone()), first_number);
         replica.verify_encoding()?;
         let next = replica.next();
         let state = replica.into_snapshot();
         Replica::<S>::restore_verified(&state)?;
-        Ok(FirstState { genesis, next, state })
+        Ok(FirstState { genesis, warning, next, state })
     }
 
     /// Fills a data directory that has just been formatted.
@@ -176,10 +188,66 @@ impl FirstState {
     }
 }
 
-/// The first slot, session and token of a restored cluster: the time in microseconds. No cluster
-/// uses a million numbers in every second, so it exceeds all numbers of all earlier clusters.
-fn first_number(date: Duration, next: Slot) -> Result<u64, InitError> {
-    let micros = u64::try_from(date.as_micros()).unwrap_or(u64::MAX);
-    let is_plausible = FIRST_NUMBERS.contains(&micros) && micros > next.0;
-    is_plausible.then_some(micros).ok_or(InitError::Clock)
+/// The first slot, session and token of a restored cluster, and a warning if it is not the time
+/// `now` in microseconds. No cluster uses a million numbers in every second, so that time exceeds
+/// all numbers of all earlier clusters with right clocks.
+///
+/// `next` and `date` are those of the backup. Tokens follow the date, and a restore resets it.
+fn first_number(
+    now: Duration,
+    next: Slot,
+    date: Option<Duration>,
+) -> Result<(u64, Option<String>), InitError> {
+    let now = Context::number_of_date(now)
+        .filter(|now| *now >= FIRST_NUMBER_MIN)
+        .ok_or(InitError::Clock)?;
+    let latest = next.0.max(date.and_then(Context::number_of_date).unwrap_or_default());
+    if latest < now {
+        return Ok((now, None));
+    }
+    let ahead_s = (latest - now).div_ceil(1_000_000);
+    let warning = format!(
+        "the backup is {ahead_s} s ahead of the clock of this host, so that clock or those of the \
+         old cluster are wrong. Tokens and sessions continue one day above the backup. They can \
+         repeat if the old cluster ran for longer after it, or if it was restored before"
+    );
+    Ok((latest.saturating_add(FUTURE_MARGIN), Some(warning)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const NOW: Duration = Duration::from_secs(1_800_000_000);
+    const DAY: Duration = Duration::from_hours(24);
+
+    fn micros(date: Duration) -> u64 {
+        date.as_micros() as u64
+    }
+
+    #[test]
+    fn a_backup_from_the_past_continues_at_the_present_time() {
+        let beyond_2112 = NOW * 3;
+        for date in [None, Some(NOW - DAY), Some(beyond_2112)] {
+            let first = first_number(NOW, Slot(micros(NOW - DAY)), date).unwrap();
+            assert_eq!(first, (micros(NOW), None), "{date:?}");
+        }
+    }
+
+    #[test]
+    fn a_backup_from_the_future_continues_one_day_above_its_slot_and_its_date() {
+        let future = NOW + 30 * DAY;
+        for (next, date) in
+            [(micros(future), None), (micros(future), Some(NOW + DAY)), (7, Some(future))]
+        {
+            let (first, warning) = first_number(NOW, Slot(next), date).unwrap();
+            assert_eq!(first, micros(future + DAY));
+            assert!(warning.unwrap().contains("2592000 s ahead of the clock"));
+        }
+    }
+
+    #[test]
+    fn a_clock_that_was_never_set_gives_no_number() {
+        assert!(matches!(first_number(DAY, Slot(7), None), Err(InitError::Clock)));
+    }
 }
