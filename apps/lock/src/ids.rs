@@ -3,13 +3,35 @@
 use std::fmt;
 use std::str::FromStr;
 
+use paxos_core::Context;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
+
+/// The name of the service.
+pub(crate) const SERVICE: &str = "lock";
+
+/// The first version in which numbers follow the date, and the service notes its longest ttl.
+pub(crate) const DATED_SINCE: u32 = 5;
+
+/// Whether the rules of version 5 apply. A service that contains this one may have run its own
+/// version 5 with an earlier release, and its log must replay by the old rules.
+pub(crate) fn is_dated(context: &Context<'_>) -> bool {
+    context.service == SERVICE && context.version >= DATED_SINCE
+}
+
+/// The session or token after `last`. No node can notice that all disks have gone back to an
+/// earlier state, but the date continues to rise then.
+pub(crate) fn next_number(context: &Context<'_>, last: u64) -> u64 {
+    let of_date =
+        if is_dated(context) { context.date().and_then(Context::number_of_date) } else { None };
+    last.saturating_add(1).max(context.first_number()).max(of_date.unwrap_or_default())
+}
 
 /// The number of a lock session.
 ///
 /// Invariant: the number comes from a counter in the replicated state, so it is never reused.
 /// After a restore, the counter continues at [`paxos_core::Context::first_number`], as tokens do.
+/// From version 5 on, both are also at least the date in microseconds.
 #[derive(
     Clone,
     Copy,

@@ -24,6 +24,7 @@ mod last_start;
 mod limits;
 pub mod locks;
 pub mod machine;
+mod restore_wait;
 pub mod session_times;
 pub mod sessions;
 pub mod starts;

@@ -8,14 +8,15 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::error::LockServiceError;
-use crate::ids::{LockSession, Token};
+use crate::ids::{LockSession, Token, next_number};
 
 pub use crate::limits::{LOCKS_MAX, NAME_MAX, QUEUE_MAX};
 
 /// All locks.
 ///
 /// Invariant: a lock that is not in the table was never granted with a token above `floor`.
-/// Invariant: `free` contains exactly the locks without a holder, and their queues are empty.
+/// Invariant: `free` contains exactly the locks without a holder and without a queue. A lock has a
+/// queue but no holder only during the wait after a restore.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct LockTable {
     locks: BTreeMap<String, Lock>,
@@ -33,11 +34,32 @@ pub(crate) struct Lock {
     /// shared lock gets their token, because no exclusive holder can have come in between.
     pub(crate) last: Token,
     /// The mode of the holders.
-    pub(crate) mode: LockMode,
+    pub(crate) mode: StoredMode,
     /// The holders, and since when they hold the lock in replicated time.
     pub(crate) holders: BTreeMap<LockSession, Time>,
     /// The waiting sessions, in order of arrival.
     pub(crate) queue: VecDeque<Waiter>,
+}
+
+/// A number that the service stores as the token of a lock with an invalid name. The state thereby
+/// keeps its format, which other services contain.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Note {
+    /// The longest ttl that a session has had, in microseconds.
+    LongestTtl,
+    /// The end of the wait after a restore, in replicated time.
+    WaitEnd,
+}
+
+/// A [`LockMode`] in the table.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename = "LockMode", rename_all = "lowercase")]
+pub(crate) enum StoredMode {
+    Exclusive,
+    Shared,
+    /// The entry is a [`Note`]. A program before version 5 cannot decode it, and refuses the state.
+    /// It would otherwise grant locks during a wait, and differ from the other nodes.
+    Note,
 }
 
 /// A session in the queue of a lock.
@@ -88,9 +110,42 @@ pub fn is_name(name: &str) -> bool {
     (1..=NAME_MAX).contains(&name.len()) && !name.chars().any(bad)
 }
 
+impl Note {
+    const ALL: [Note; 2] = [Note::LongestTtl, Note::WaitEnd];
+
+    fn name(self) -> &'static str {
+        match self {
+            Note::LongestTtl => "longest ttl",
+            Note::WaitEnd => "end of the wait",
+        }
+    }
+}
+
+impl From<LockMode> for StoredMode {
+    fn from(mode: LockMode) -> Self {
+        match mode {
+            LockMode::Exclusive => StoredMode::Exclusive,
+            LockMode::Shared => StoredMode::Shared,
+        }
+    }
+}
+
 impl LockTable {
     pub(crate) fn get(&self, name: &str) -> Option<&Lock> {
-        self.locks.get(name)
+        self.locks.get(name).filter(|lock| lock.mode != StoredMode::Note)
+    }
+
+    pub(crate) fn note(&self, note: Note) -> Option<u64> {
+        self.locks.get(note.name()).map(|entry| entry.last.0)
+    }
+
+    pub(crate) fn set_note(&mut self, note: Note, number: Option<u64>) {
+        if let Some(number) = number {
+            let entry = Lock { mode: StoredMode::Note, ..Lock::new(Token(number)) };
+            self.locks.insert(note.name().to_owned(), entry);
+        } else {
+            self.locks.remove(note.name());
+        }
     }
 
     /// A lock that has holders.
@@ -119,7 +174,11 @@ impl LockTable {
         mode: LockMode,
         waits: bool,
     ) -> Result<(LockState, bool), LockServiceError> {
+        let may_grant = self.may_grant();
         if !self.locks.contains_key(name) {
+            if !may_grant && !waits {
+                return Ok((LockState::Taken, false));
+            }
             self.make_room()?;
         }
         let lock = self.locks.entry(name.to_owned()).or_insert_with(|| Lock::new(self.floor));
@@ -130,14 +189,16 @@ impl LockTable {
                 Err(LockServiceError::OtherMode { name: name.to_owned() })
             };
         }
-        if lock.queue.is_empty() && lock.admits(mode, context.first_number()) {
-            if lock.holders.is_empty() {
-                self.free.remove(&(lock.last, name.to_owned()));
-            }
-            return Ok((LockState::Held(lock.grant(context, session, mode)), true));
-        }
-        if !waits {
+        let is_granted =
+            may_grant && lock.queue.is_empty() && lock.admits(mode, context.first_number());
+        if !is_granted && !waits {
             return Ok((LockState::Taken, false));
+        }
+        if lock.is_unused() {
+            self.free.remove(&(lock.last, name.to_owned()));
+        }
+        if is_granted {
+            return Ok((LockState::Held(lock.grant(context, session, mode)), true));
         }
         if lock.queue.len() >= QUEUE_MAX {
             return Err(LockServiceError::QueueFull);
@@ -181,23 +242,34 @@ impl LockTable {
     ///
     /// Invariant: the sessions get the lock in order of arrival.
     pub(crate) fn grant_next(&mut self, context: &Context<'_>, name: &str) -> Vec<(Waiter, Token)> {
+        let may_grant = self.may_grant();
         let Some(lock) = self.locks.get_mut(name) else { return Vec::new() };
         let mut granted = Vec::new();
-        while let Some(first) = lock.queue.front().copied()
+        while may_grant
+            && let Some(first) = lock.queue.front().copied()
             && lock.admits(first.mode, context.first_number())
         {
             lock.queue.pop_front();
             granted.push((first, lock.grant(context, first.session, first.mode)));
         }
-        if lock.holders.is_empty() {
+        if lock.is_unused() {
             self.free.insert((lock.last, name.to_owned()));
         }
         granted
     }
 
+    fn may_grant(&self) -> bool {
+        self.note(Note::WaitEnd).is_none()
+    }
+
+    /// The number of locks, without the notes.
+    fn len(&self) -> usize {
+        self.locks.len() - Note::ALL.into_iter().filter_map(|note| self.note(note)).count()
+    }
+
     /// Removes a free lock if the table is full. Locks that are added later start above its token.
     fn make_room(&mut self) -> Result<(), LockServiceError> {
-        if self.locks.len() < LOCKS_MAX {
+        if self.len() < LOCKS_MAX {
             return Ok(());
         }
         // The lowest token raises the floor least.
@@ -210,7 +282,16 @@ impl LockTable {
 
 impl Lock {
     fn new(last: Token) -> Lock {
-        Lock { last, mode: LockMode::Exclusive, holders: BTreeMap::new(), queue: VecDeque::new() }
+        Lock { last, mode: StoredMode::Exclusive, holders: BTreeMap::new(), queue: VecDeque::new() }
+    }
+
+    /// The mode of the holders.
+    pub(crate) fn mode(&self) -> LockMode {
+        if self.mode == StoredMode::Shared { LockMode::Shared } else { LockMode::Exclusive }
+    }
+
+    fn is_unused(&self) -> bool {
+        self.holders.is_empty() && self.queue.is_empty()
     }
 
     /// Whether a session can hold the lock in this mode together with the present holders.
@@ -218,14 +299,14 @@ impl Lock {
     /// No session joins a grant from before a restore, which is below `first_token`. The old
     /// cluster may have granted higher tokens since.
     pub(crate) fn admits(&self, mode: LockMode, first_token: u64) -> bool {
-        let is_shared = self.mode == LockMode::Shared && mode == LockMode::Shared;
+        let is_shared = self.mode() == LockMode::Shared && mode == LockMode::Shared;
         self.holders.is_empty() || (is_shared && self.last.0 >= first_token)
     }
 
     /// The state and the mode for a session that holds the lock or waits for it.
     fn state_of(&self, session: LockSession) -> Option<(LockState, LockMode)> {
         if self.holders.contains_key(&session) {
-            return Some((LockState::Held(self.last), self.mode));
+            return Some((LockState::Held(self.last), self.mode()));
         }
         let ahead = self.queue.iter().position(|waiter| waiter.session == session)?;
         Some((LockState::Waiting(ahead as u64 + 1), self.queue[ahead].mode))
@@ -233,8 +314,8 @@ impl Lock {
 
     fn grant(&mut self, context: &Context<'_>, session: LockSession, mode: LockMode) -> Token {
         if self.holders.is_empty() {
-            self.last = Token(self.last.0.saturating_add(1).max(context.first_number()));
-            self.mode = mode;
+            self.last = Token(next_number(context, self.last.0));
+            self.mode = mode.into();
         }
         self.holders.insert(session, context.time);
         self.last
@@ -244,18 +325,18 @@ impl Lock {
 #[cfg(test)]
 impl LockTable {
     pub(crate) fn check(&self, first_token: u64, is_live: impl Fn(&str, LockSession) -> bool) {
-        assert!(self.locks.len() <= LOCKS_MAX);
+        assert!(self.len() <= LOCKS_MAX);
         let mut free = BTreeSet::new();
-        for (name, lock) in &self.locks {
+        for (name, lock) in self.locks.iter().filter(|(_, lock)| lock.mode != StoredMode::Note) {
             assert!(is_name(name) && lock.queue.len() <= QUEUE_MAX);
             let is_expired = |session: &&LockSession| !is_live(name, **session);
             assert_eq!(lock.holders.keys().find(is_expired), None, "{name} has an expired holder");
-            assert!(lock.mode == LockMode::Shared || lock.holders.len() <= 1, "{name}");
-            if lock.holders.is_empty() {
+            assert!(lock.mode() == LockMode::Shared || lock.holders.len() <= 1, "{name}");
+            if lock.is_unused() {
                 free.insert((lock.last, name.clone()));
             }
             if let Some(first) = lock.queue.front() {
-                let is_admitted = lock.admits(first.mode, first_token);
+                let is_admitted = self.may_grant() && lock.admits(first.mode, first_token);
                 assert!(!is_admitted, "{name} is not granted to the first session");
             }
             let mut seen = BTreeSet::new();

@@ -17,8 +17,9 @@ use crate::compat::migration;
 use crate::error::LockServiceError;
 use crate::event::{LockEvent, lock_topic, session_topic};
 use crate::expiry::{BOUNDED_SINCE, Expiry};
-use crate::ids::{LockSession, Token};
+use crate::ids::{self, LockSession, Token};
 use crate::locks::{IfHeld, Lock, LockMode, LockState, LockTable, Waiter, is_name};
+use crate::restore_wait;
 use crate::session_times::SessionTimes;
 use crate::sessions::{NAMES_MAX, SessionEntry, SessionTable};
 use crate::starts::{CurrentGrant, LastStart, StartRequest, StartTable};
@@ -223,8 +224,8 @@ pub struct LockService {
 }
 
 impl StateMachine for LockServiceV2 {
-    const NAME: &'static str = "lock";
-    const VERSION: u32 = 4;
+    const NAME: &'static str = ids::SERVICE;
+    const VERSION: u32 = 5;
     const STREAMS_SNAPSHOTS: bool = true;
     type Command = LockCommand;
     type Reply = Result<Done, LockServiceError>;
@@ -244,11 +245,14 @@ impl StateMachine for LockServiceV2 {
         let expiry = state.expiry(context);
         if let LockCommand::Amend { session, ttl, command } = &command {
             state.sessions.amend(expiry, *session, context.identity, *ttl, command.clone())?;
+            state.note_ttl(context, ttl.unwrap_or_default());
         }
         state.now = context.time;
         match command {
             LockCommand::Open { times, client } => {
-                state.sessions.open(context, expiry, times, client).map(Done::Opened)
+                let session = state.sessions.open(context, expiry, times, client)?;
+                state.note_ttl(context, times.ttl);
+                Ok(Done::Opened(session))
             }
             LockCommand::Acquire { session, name, mode, if_held, start } => {
                 state.acquire(context, session, &name, mode, if_held, start).map(Done::State)
@@ -302,13 +306,16 @@ impl StateMachine for LockServiceV2 {
     }
 
     fn next_deadline(&self) -> Option<Time> {
-        self.0.sessions.next_deadline()
+        self.0.first_deadline()
     }
 
     fn on_timer(&mut self, context: &mut Context<'_>) {
         self.0.now = context.time;
         let ended = self.0.sessions.expire(self.0.expiry(context));
         self.0.end_sessions(context, ended, true);
+        for name in restore_wait::end_if_over(&mut self.0.locks, context.time) {
+            self.0.grant_next(context, &name);
+        }
     }
 
     /// Extends every session. The deadlines were computed from the time of the previous leader.
@@ -319,6 +326,9 @@ impl StateMachine for LockServiceV2 {
         if migration::records_leader_change(context) {
             state.starts.on_leader_change(context.time);
         }
+        restore_wait::postpone(&mut state.locks, uncounted);
+        // The note shows a later restore that this state has had a leader, even at the time 0.
+        state.note_ttl(context, Duration::ZERO);
         let expiry = state.expiry(context);
         if expiry.is_bounded {
             state.sessions.postpone_all(expiry, uncounted);
@@ -332,10 +342,13 @@ impl StateMachine for LockServiceV2 {
             self.0.now = context.time;
             self.0.sessions.schedule_tick(self.0.expiry(context));
         }
+        if to == ids::DATED_SINCE {
+            self.0.note_ttl(context, self.0.sessions.longest_ttl());
+        }
     }
 
     fn on_restore(&mut self, _: u64) {
-        self.0.renew_after_restore();
+        self.0.prepare_restore();
     }
 
     fn migrate(part: StoredPart, bytes: &[u8]) -> Option<Vec<u8>> {
@@ -375,12 +388,31 @@ impl LockService {
         }
     }
 
-    /// Renews every session, because the old cluster may have renewed it after the backup. The
-    /// first leader of the new cluster applies the rules of its version.
-    pub(crate) fn renew_after_restore(&mut self) {
+    /// Renews every session and begins the wait, because the old cluster may have renewed sessions
+    /// and granted locks after the backup. The first leader of the new cluster applies the rules of
+    /// its version.
+    pub(crate) fn prepare_restore(&mut self) {
+        // A new cluster begins with a restore of the empty state, which has never had a leader.
+        if *self == Self::default() {
+            return;
+        }
         let now = self.last_step();
         let leader_since = self.starts.leader_since();
         self.sessions.renew_all(Expiry { now, leader_since, is_bounded: false });
+        restore_wait::begin(&mut self.locks, now, self.sessions.longest_ttl());
+    }
+
+    /// The earliest deadline of the sessions, or of the wait after a restore.
+    pub(crate) fn first_deadline(&self) -> Option<Time> {
+        let of_wait = restore_wait::next_deadline(&self.locks, self.last_step());
+        self.sessions.next_deadline().into_iter().chain(of_wait).min()
+    }
+
+    /// Older programs cannot read the note, so it needs version 5.
+    fn note_ttl(&mut self, context: &Context<'_>, ttl: Duration) {
+        if ids::is_dated(context) {
+            restore_wait::note_ttl(&mut self.locks, ttl);
+        }
     }
 
     fn expiry(&self, context: &Context<'_>) -> Expiry {
@@ -579,7 +611,7 @@ impl LockService {
         LockView {
             name: name.to_owned(),
             last: lock.map(|lock| lock.last).unwrap_or_default(),
-            mode: held.map(|lock| lock.mode),
+            mode: held.map(Lock::mode),
             holders: holders.take(holders_max).map(holder).collect(),
             holding: lock.map_or(0, |lock| lock.holders.len() as u64),
             waiting: lock.map_or(0, |lock| lock.queue.len() as u64),

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use crate::client_info::ClientInfo;
 use crate::error::LockServiceError;
 use crate::expiry::{self, Expiry};
-use crate::ids::LockSession;
+use crate::ids::{LockSession, next_number};
 use crate::session_times::SessionTimes;
 
 pub use crate::limits::{NAMES_MAX, SESSIONS_MAX};
@@ -65,7 +65,7 @@ impl SessionTable {
         if self.open.len() >= SESSIONS_MAX {
             return Err(LockServiceError::TooManySessions);
         }
-        self.opened = (self.opened + 1).max(context.first_number());
+        self.opened = next_number(context, self.opened);
         let id = LockSession(self.opened);
         let expires = expiry.end_of_renewal(times);
         let identity = context.identity.to_owned();
@@ -138,6 +138,11 @@ impl SessionTable {
         }
     }
 
+    /// The longest ttl of the open sessions; zero if there are none.
+    pub(crate) fn longest_ttl(&self) -> Duration {
+        self.open.values().map(|session| session.times.ttl).max().unwrap_or_default()
+    }
+
     /// Records that a session holds a lock or waits for it.
     pub(crate) fn add_name(&mut self, id: LockSession, name: &str) {
         if let Some(session) = self.open.get_mut(&id) {
@@ -185,6 +190,11 @@ impl SessionTable {
             self.schedule_tick(expiry);
         }
         ended
+    }
+
+    #[cfg(test)]
+    pub(crate) fn ids(&self) -> impl Iterator<Item = LockSession> {
+        self.open.keys().copied()
     }
 
     #[cfg(test)]

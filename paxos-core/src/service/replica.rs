@@ -490,6 +490,7 @@ impl<S: StateMachine> Replica<S> {
     ) -> Context<'a> {
         let mut context = Context::new(slot, self.time(), SessionId(0), identity, events);
         context.framework = self.framework;
+        context.service = S::NAME;
         context.version = self.version_in(slot);
         context.encoding = self.encoding_in(context.version);
         context.date = self.date();

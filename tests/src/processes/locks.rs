@@ -44,3 +44,42 @@ pub fn text_of(cluster: &Cluster, name: &str) -> String {
 pub fn await_waiter(cluster: &Cluster) {
     until("a session waits", || (!cluster.run(&["queue", "x"]).stdout.is_empty()).then_some(()));
 }
+
+/// Acquires a lock for an hour. Returns the token and the session.
+///
+/// # Panics
+/// If the lock is not acquired.
+pub fn acquire(cluster: &Cluster, name: &str) -> (u64, String) {
+    let output = cluster.run(&[&["acquire", name, "--ttl", "1h"][..], &LONG_TIMEOUT].concat());
+    token_and_session(output.assert_ok())
+}
+
+/// Parses the output of `lock acquire`.
+///
+/// # Panics
+/// If it has another form.
+pub fn token_and_session(line: &str) -> (u64, String) {
+    let (token, session) = line.split_once(' ').expect("a token and a session");
+    (token.parse().expect("a token is a number"), session.to_owned())
+}
+
+/// The token of the last grant of lock `x`.
+///
+/// # Panics
+/// If the cluster does not answer.
+pub fn last_token(cluster: &Cluster) -> u64 {
+    let shown = cluster.run(&[&["show", "x", "-o", "json"][..], &LONG_TIMEOUT].concat());
+    let shown: serde_json::Value = serde_json::from_str(&shown.stdout).expect("a lock as JSON");
+    shown["last"].as_u64().expect("a token is a number")
+}
+
+/// Asserts that a text has this many lines with rising tokens, up to the last one of lock `x`.
+///
+/// # Panics
+/// If it does not.
+#[track_caller]
+pub fn assert_last_tokens(cluster: &Cluster, text: &str, count: usize) {
+    let tokens: Vec<u64> = text.lines().map(|line| line.parse().expect("a token")).collect();
+    assert!(tokens.is_sorted_by(|earlier, later| earlier < later), "{tokens:?}");
+    assert_eq!((tokens.len(), tokens.last()), (count, Some(&last_token(cluster))));
+}

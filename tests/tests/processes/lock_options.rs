@@ -4,7 +4,9 @@ use std::fs;
 
 use paxos_tests::processes::binary::app;
 use paxos_tests::processes::cluster::path_text;
-use paxos_tests::processes::locks::{LOCK, await_waiter, lock_command, lock_run, text_of};
+use paxos_tests::processes::locks::{
+    LOCK, assert_last_tokens, await_waiter, last_token, lock_command, lock_run, text_of,
+};
 use paxos_tests::processes::machine::Machine;
 use paxos_tests::processes::process::app_command;
 use paxos_tests::processes::{Cluster, Process, until};
@@ -29,9 +31,9 @@ fn readers_share_a_lock_that_excludes_writers() {
     let reader = "echo token $PAXOS_LOCK_TOKEN; read line; exit 0";
     let mut readers = [(); 2].map(|()| lock_run(&cluster, &["x", "-s"], reader));
     // Both run at the same time.
-    for reader in &mut readers {
-        reader.wait_for_line("token 1");
-    }
+    let lines = readers.each_mut().map(|reader| reader.next_line().unwrap());
+    let shared = last_token(&cluster);
+    assert_eq!(lines, [format!("token {shared}"), format!("token {shared}")]);
     assert!(cluster.run(&["show", "x"]).assert_ok().starts_with("x is shared by 2 sessions"));
     lock_run(&cluster, &["x", "-x", "-n"], RUN).wait().assert_error(75, &["and 1 other "]);
     let writer = lock_run(&cluster, &["x"], RUN);
@@ -43,7 +45,7 @@ fn readers_share_a_lock_that_excludes_writers() {
         reader.wait().assert_ok();
     }
     writer.wait().assert_ok();
-    assert_eq!(text_of(&cluster, "ran"), "2");
+    assert_last_tokens(&cluster, &format!("{shared}\n{}", text_of(&cluster, "ran")), 2);
 }
 
 #[test]
@@ -63,7 +65,7 @@ fn an_admin_takes_a_lock_from_its_holder() {
     stolen.wait().assert_ok();
     holder.wait().assert_error(76, &["x: the lock is lost: its session has expired or was closed"]);
     waiter.wait().assert_ok();
-    assert_eq!(text_of(&cluster, "ran"), "2\n3");
+    assert_last_tokens(&cluster, &text_of(&cluster, "ran"), 2);
     // An admin can also end all sessions that share a lock.
     let readers = [(); 2].map(|()| lock_run(&cluster, &["x", "-s"], "echo held; read line"));
     let readers = readers.map(|mut reader| {

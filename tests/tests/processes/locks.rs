@@ -10,7 +10,10 @@ use lock::{AcquireError, AcquireOptions, LockClient, LockServiceError, Loss, Ses
 use paxos_net::client::Client;
 use paxos_tests::processes::binary::{app, example};
 use paxos_tests::processes::cluster::path_text;
-use paxos_tests::processes::locks::{LOCK, LONG_TIMEOUT, await_waiter, lock_run, text_of};
+use paxos_tests::processes::locks::{
+    LOCK, LONG_TIMEOUT, acquire, assert_last_tokens, await_waiter, last_token, lock_run, text_of,
+    token_and_session,
+};
 use paxos_tests::processes::output::run_app;
 use paxos_tests::processes::process::{app_command, is_running};
 use paxos_tests::processes::proxy::Proxy;
@@ -32,31 +35,36 @@ fn every_documented_command_has_its_exact_output() {
     let line = |line: &[&str]| run(line).assert_ok().to_owned();
     assert_eq!(line(&["list"]), "");
     run(&["show", "x"]).assert_failed(1);
-    assert_eq!(line(&["acquire", "x", "--ttl", "1h"]), "1 1");
-    let acquired = r#"{"v":1,"name":"y","token":1,"session":2}"#;
-    assert_eq!(line(&["acquire", "y", "--ttl", "1h", "-n", "-o", "json"]), acquired);
-    assert_eq!(line(&["renew", "--session", "1"]), "session 1 renewed");
+    let (token, session) = acquire(&cluster, "x");
+    assert!((1_000_000_000_000_000..1 << 53).contains(&token), "{token} is no date");
+    let acquired = line(&["acquire", "y", "--ttl", "1h", "-n", "-o", "json"]);
+    let [of_y, second] = ["token", "session"].map(|field| json(&acquired)[field].take());
+    assert_eq!(acquired, format!(r#"{{"v":1,"name":"y","token":{of_y},"session":{second}}}"#));
+    assert_eq!(line(&["renew", "--session", &session]), format!("session {session} renewed"));
     let shown = json(&line(&["show", "x", "-o", "json"]));
     let holder = &shown["holders"][0];
-    assert_eq!((&shown["last"], &holder["session"]), (&1.into(), &1.into()));
+    assert_eq!((&shown["last"], &holder["session"]), (&token.into(), &json(&session)));
     assert!(holder["identity"].as_str().unwrap().contains("client"), "{shown}");
     let listed = json(&line(&["list", "-o", "json"]));
     assert_eq!(listed["locks"].as_array().unwrap().len(), 2);
-    assert!(line(&["list", "y"]).starts_with("y  token 1  "));
+    assert!(line(&["list", "y"]).starts_with(&format!("y  token {of_y}  ")));
     assert_eq!(line(&["queue", "x"]), "");
-    assert_eq!(line(&["fence", "check", "x", "1"]), "1 is current");
-    let checked = run(&["fence", "check", "x", "2", "-o", "json"]);
-    let never = "{\"v\":1,\"name\":\"x\",\"token\":2,\"current\":false,\"last\":1}\n";
-    assert_eq!((checked.code, checked.stdout.as_str()), (Some(1), never));
-    assert!(line(&["watch", "x", "--count", "1"]).starts_with("granted   1  session 1  "));
+    let current = token.to_string();
+    let higher = (token + 1).to_string();
+    assert_eq!(line(&["fence", "check", "x", &current]), format!("{token} is current"));
+    let checked = run(&["fence", "check", "x", &higher, "-o", "json"]);
+    let never = format!(r#"{{"v":1,"name":"x","token":{higher},"current":false,"last":{token}}}"#);
+    assert_eq!((checked.code, checked.stdout), (Some(1), never + "\n"));
+    let granted = format!("granted   {token}  session {session}  ");
+    assert!(line(&["watch", "x", "--count", "1"]).starts_with(&granted));
     run(&["acquire", "x", "-n"]).assert_error(75, &["not acquired"]);
     run(&["acquire", "x", "-w", "0.2"]).assert_error(75, &["x is held by client/client"]);
     run(&["acquire", "x", "-w", "0"]).assert_error(75, &["x is held by client/client"]);
-    assert!(line(&["acquire", "z", "-w", "0"]).starts_with("1 "));
-    assert_eq!(line(&["release", "--session", "1"]), "session 1 released");
-    run(&["renew", "--session", "1"]).assert_error(1, &["expired"]);
-    run(&["fence", "check", "x", "1"]).assert_failed(1);
-    assert_eq!(line(&["watch", "x", "--from", "0", "--count", "1"]), "free      1");
+    assert!(token_and_session(&line(&["acquire", "z", "-w", "0"])).0 > token);
+    assert_eq!(line(&["release", "--session", &session]), format!("session {session} released"));
+    run(&["renew", "--session", &session]).assert_error(1, &["expired"]);
+    run(&["fence", "check", "x", &current]).assert_failed(1);
+    assert_eq!(line(&["watch", "x", "--from", "0", "--count", "1"]), format!("free      {token}"));
 }
 
 #[test]
@@ -107,15 +115,15 @@ fn bad_input_is_rejected_with_a_clear_error() {
     }
     run(&["renew", "--session", "7"]).assert_error(1, &["session 7 has expired"]);
     run(&["release", "--session", "7"]).assert_error(1, &["session 7 has expired"]);
-    assert_eq!(run(&["acquire", "x", "--ttl", "1h"]).assert_ok(), "1 1");
-    let error = ["session 1 is not yours"];
+    let (token, session) = acquire(&cluster, "x");
+    let error = format!("session {session} is not yours");
     run(&["certs", "new", "client", "eve"]).assert_ok();
     let eve = cluster.folder().join("eve");
     let as_eve = ["--identity", path_text(&eve)];
-    run(&[&["renew", "--session", "1"][..], &as_eve].concat()).assert_error(77, &error);
+    run(&[&["renew", "--session", &session][..], &as_eve].concat()).assert_error(77, &[&error]);
     run(&[&["release", "x"][..], &as_eve].concat()).assert_error(77, &["another client"]);
     run_app(LOCK, ["show", "x", "--cluster", "/nowhere/c.toml"]).assert_error(78, &["c.toml"]);
-    assert!(run(&["list"]).assert_ok().starts_with("x  token 1"));
+    assert!(run(&["list"]).assert_ok().starts_with(&format!("x  token {token}")));
 }
 
 #[test]
@@ -123,13 +131,18 @@ fn run_passes_the_token_and_returns_the_exit_code() {
     let cluster = Cluster::for_clients(LOCK);
     let script = "echo $PAXOS_LOCK_NAME $PAXOS_LOCK_TOKEN $PAXOS_LOCK_SESSION; exit 3";
     let output = lock_run(&cluster, &["x"], script).wait();
-    assert_eq!((output.code, output.stdout.as_str()), (Some(3), "x 1 1\n"), "{output:?}");
+    assert_eq!(output.code, Some(3), "{output:?}");
+    let (token, session) = token_and_session(output.stdout.trim_end().strip_prefix("x ").unwrap());
+    assert_eq!(token, last_token(&cluster));
+    assert!((1_000_000_000_000_000..=token).contains(&session.parse().unwrap()), "{session}");
     let output = lock_run(&cluster, &["x"], "kill -TERM $$").wait();
     assert_eq!(output.code, Some(143), "{output:?}");
+    let before_missing = last_token(&cluster);
     let mut missing = app_command(LOCK, ["run", "x", "--", "there-is-no-such-command"]);
     missing.env("PAXOS_CLUSTER", cluster.file());
     let output = Process::start(missing).wait();
     output.assert_error(127, &["there-is-no-such-command"]);
+    assert_eq!(last_token(&cluster), before_missing, "the missing command has taken the lock");
     // The parent process may ignore SIGCHLD. Unlike dash, bash passes that on.
     let mut ignoring = Command::new("bash");
     ignoring
@@ -138,8 +151,8 @@ fn run_passes_the_token_and_returns_the_exit_code() {
         .args(["run", "x", "--", "sh", "-c", "exit 4"]);
     ignoring.env("PAXOS_CLUSTER", cluster.file());
     assert_eq!(Process::start(ignoring).wait().assert_failed(4), "");
-    // The lock was released each time and did not have to expire. The missing command took none.
-    assert!(cluster.run(&["show", "x"]).stdout.contains("x is free; its last token is 3"));
+    // The lock was released each time and did not have to expire.
+    assert!(cluster.run(&["show", "x"]).stdout.contains("x is free; its last token is "));
 }
 
 #[test]
@@ -161,10 +174,12 @@ fn run_works_if_its_own_program_file_was_deleted() {
     assert_eq!(waiter.wait().assert_ok(), "ran");
 }
 
-/// Waits until the lock `x` is free again after the grant of this token.
-fn await_free(cluster: &Cluster, last_token: u64) {
-    let text = format!("x is free; its last token is {last_token}");
-    until(&text, || cluster.run(&["show", "x"]).stdout.contains(&text).then_some(()));
+/// Waits until the lock `x` is free again after a grant, and returns the token of that grant.
+fn await_free(cluster: &Cluster) -> u64 {
+    let text = "x is free; its last token is ";
+    until(text, || {
+        cluster.run(&["show", "x"]).stdout.lines().next()?.strip_prefix(text)?.parse().ok()
+    })
 }
 
 #[test]
@@ -187,13 +202,13 @@ fn the_lock_is_released_if_the_command_cannot_be_started() {
         if accepted { fits = length } else { exceeds = length }
     }
     Process::start(command("1h", fits)).wait().assert_error(126, &["cannot be started"]);
-    await_free(&cluster, 1);
+    let first = await_free(&cluster);
 
     // Neither `lock run` nor its guard needs a thread.
     let mut without_threads = command("1h", 0);
     without_threads.env("RUST_MIN_STACK", (usize::MAX / 4).to_string());
     Process::start(without_threads).wait().assert_ok();
-    await_free(&cluster, 2);
+    assert!(await_free(&cluster) > first);
 }
 
 #[test]
@@ -230,7 +245,7 @@ fn run_does_not_start_the_command_if_the_lock_arrives_too_late() {
     let output = lock_run(&cluster, &options, "trap '' TERM; echo > ran").wait();
     output.assert_error(75, &["x is not acquired", "ran out of time"]);
     assert!(!cluster.folder().join("ran").exists());
-    await_free(&cluster, 1);
+    await_free(&cluster);
     let output = lock_run(&cluster, &[&options[..], &["-E", "9"]].concat(), "echo > ran").wait();
     assert_eq!((output.code, output.stdout.as_str()), (Some(9), ""), "{output:?}");
 }
@@ -330,11 +345,11 @@ fn a_lost_lock_stops_the_command_and_its_child_processes() {
     for process in [child, grandchild] {
         until("the process has stopped", || (!is_running(process)).then_some(()));
     }
-    // No other session held the lock in between. After the restart it becomes free when its session
-    // expires.
+    // After the restart, the lock becomes free when its session expires.
     cluster.start_all();
+    let lost = last_token(&cluster);
     let output = lock_run(&cluster, &["x", "-w", "60"], "echo $PAXOS_LOCK_TOKEN").wait();
-    assert_eq!(output.assert_ok(), "2");
+    assert_last_tokens(&cluster, &format!("{lost}\n{}", output.assert_ok()), 2);
 }
 
 /// A full pipe without a reader.
@@ -359,7 +374,7 @@ fn a_full_stderr_pipe_delays_neither_renewals_nor_the_end_of_the_command() {
     };
     // The message on stderr is written after the lock was released.
     let _first = start("echo $PAXOS_LOCK_TOKEN > ran");
-    assert_eq!(text_of(&cluster, "ran"), "1");
+    assert_last_tokens(&cluster, &text_of(&cluster, "ran"), 1);
     let script = "trap '' TERM; echo $$ > child; while :; do sleep 0.1; done";
     let _second = start(script);
     let child: u32 = text_of(&cluster, "child").parse().unwrap();
@@ -373,10 +388,11 @@ fn cli2_a_killed_client_loses_its_lock_and_its_command_ends() {
     let script = "echo $$ > child; while :; do sleep 0.1; done";
     let holder = lock_run(&cluster, &["x", "--ttl", "4s"], script);
     let child: u32 = text_of(&cluster, "child").parse().unwrap();
+    let lost = last_token(&cluster);
     holder.kill();
     until("the command has ended with its parent", || (!is_running(child)).then_some(()));
     let output = lock_run(&cluster, &["x", "-w", "60"], "echo $PAXOS_LOCK_TOKEN").wait();
-    assert_eq!(output.assert_ok(), "2");
+    assert_last_tokens(&cluster, &format!("{lost}\n{}", output.assert_ok()), 2);
 }
 
 #[test]
@@ -384,13 +400,13 @@ fn the_lock_of_a_dead_holder_expires_although_the_leader_keeps_changing() {
     let cluster = Cluster::started_app(LOCK);
     let run = |line: &[&str]| cluster.run(&[line, &LONG_TIMEOUT].concat());
     run(&["acquire", "x", "--ttl", "3s"]).assert_ok();
-    run(&["acquire", "y", "--ttl", "1h"]).assert_ok();
+    let (token, _) = acquire(&cluster, "y");
     // No command advances replicated time.
     until("the lock is free", || {
         cluster.transfer_leadership(cluster.layout().successor(cluster.leader()));
         run(&["show", "x"]).stdout.contains("x is free").then_some(())
     });
-    run(&["fence", "check", "y", "1"]).assert_ok();
+    run(&["fence", "check", "y", &token.to_string()]).assert_ok();
 }
 
 #[test]
@@ -411,50 +427,53 @@ fn f2_f7_the_lock_of_a_killed_holder_goes_to_the_next_live_session() {
     for waiter in waiting {
         waiter.wait().assert_ok();
     }
-    assert_eq!(text_of(&cluster, "order"), "2\n3");
+    assert_last_tokens(&cluster, &text_of(&cluster, "order"), 2);
 }
 
 #[test]
 fn f4_an_expired_session_cannot_release_the_lock_of_the_next_holder() {
     let cluster = Cluster::for_clients(LOCK);
     let run = |line: &[&str]| cluster.run(&[line, &LONG_TIMEOUT].concat());
-    assert_eq!(run(&["acquire", "x", "--ttl", "3s"]).assert_ok(), "1 1");
-    assert_eq!(run(&["acquire", "x", "--ttl", "1h", "-w", "60"]).assert_ok(), "2 2");
+    let (stale, expired) = token_and_session(run(&["acquire", "x", "--ttl", "3s"]).assert_ok());
+    let (token, _) = acquire(&cluster, "x");
     for verb in ["release", "renew"] {
-        run(&[verb, "--session", "1"]).assert_error(1, &["session 1 has expired"]);
+        run(&[verb, "--session", &expired])
+            .assert_error(1, &[&format!("session {expired} has expired")]);
     }
-    assert_eq!(run(&["fence", "check", "x", "2"]).assert_ok(), "2 is current");
-    run(&["fence", "check", "x", "1"]).assert_failed(1);
+    let checked = run(&["fence", "check", "x", &token.to_string()]);
+    assert_eq!(checked.assert_ok(), format!("{token} is current"));
+    run(&["fence", "check", "x", &stale.to_string()]).assert_failed(1);
 }
 
 #[test]
 fn f6_tokens_rise_and_a_watch_reports_each_one_while_nodes_are_killed() {
     let mut cluster = Cluster::started_app(LOCK);
-    let acquire = |cluster: &Cluster| {
-        let output = cluster.run(&[&["acquire", "x", "--ttl", "1h"], &LONG_TIMEOUT[..]].concat());
-        let words: Vec<u64> =
-            output.assert_ok().split(' ').map(|word| word.parse().unwrap()).collect();
-        (words[0], words[1].to_string())
-    };
     let mut watch = cluster.spawn(&["watch", "x", "-o", "json"]);
     let free = watch.next_line().unwrap();
     assert!(free.contains(r#""event":"free","name":"x","token":0,"#), "{free}");
-    let (mut token, mut session) = acquire(&cluster);
+    let (first, mut session) = acquire(&cluster, "x");
     let granted = watch.next_line().unwrap();
-    assert!(granted.contains(r#""event":"granted","name":"x","token":1,"#), "{granted}");
+    let expected = format!(r#""event":"granted","name":"x","token":{first},"#);
+    assert!(granted.contains(&expected), "{granted}");
+    let mut tokens = vec![first];
+    let mut acquire_again = |cluster: &Cluster| {
+        cluster.run(&[&["release", "--session", &session], &LONG_TIMEOUT[..]].concat()).assert_ok();
+        let (token, next) = acquire(cluster, "x");
+        tokens.push(token);
+        session = next;
+    };
     // One of these is the node that serves the watch.
     for killed in [1, 2, 3, 1] {
         cluster.kill(killed);
-        cluster.run(&[&["release", "--session", &session], &LONG_TIMEOUT[..]].concat()).assert_ok();
-        (token, session) = acquire(&cluster);
+        acquire_again(&cluster);
         cluster.start(killed);
     }
     cluster.kill_all();
     cluster.start_all();
-    cluster.run(&[&["release", "--session", &session], &LONG_TIMEOUT[..]].concat()).assert_ok();
-    assert_eq!((acquire(&cluster).0, token), (6, 5));
-    for due in 1..=5u64 {
-        for (event, token) in [("released", due), ("granted", due + 1)] {
+    acquire_again(&cluster);
+    for pair in tokens.windows(2) {
+        assert!(pair[0] < pair[1], "{tokens:?}");
+        for (event, token) in [("released", pair[0]), ("granted", pair[1])] {
             let printed = json(&watch.next_line().unwrap());
             assert_eq!((&printed["event"], &printed["token"]), (&event.into(), &token.into()));
         }
@@ -467,12 +486,14 @@ fn a_lagging_watch_repeats_no_event() {
     let run = |cluster: &Cluster, line: &[&str]| {
         cluster.run(&[line, &LONG_TIMEOUT].concat()).assert_ok().to_owned()
     };
-    assert_eq!(run(&cluster, &["acquire", "x", "--ttl", "1h"]), "1 1");
+    let (token, session) = acquire(&cluster, "x");
     let mut watch = cluster.spawn(&["watch", "x"]);
-    assert!(watch.next_line().unwrap().starts_with("granted   1  session 1  "));
+    assert!(
+        watch.next_line().unwrap().starts_with(&format!("granted   {token}  session {session}  "))
+    );
     watch.signal(Signal::STOP);
     // After a restart, a node no longer sends events that its snapshot covers.
-    assert_eq!(run(&cluster, &["acquire", "y", "--ttl", "1h"]), "1 2");
+    let (_, other) = acquire(&cluster, "y");
     cluster.await_caught_up();
     for node in ["1", "2", "3"] {
         cluster.run_as_admin(&["snapshot", "now", "--node", node]).assert_ok();
@@ -481,11 +502,12 @@ fn a_lagging_watch_repeats_no_event() {
     cluster.start_all();
     watch.signal(Signal::CONT);
     for _ in 0..10 {
-        run(&cluster, &["renew", "--session", "2"]);
+        run(&cluster, &["renew", "--session", &other]);
     }
-    run(&cluster, &["release", "--session", "1"]);
+    run(&cluster, &["release", "--session", &session]);
     let line = watch.next_line().unwrap();
-    assert!(line.starts_with("released  1") || line.starts_with("free      1"), "{line}");
+    let endings = [format!("released  {token}"), format!("free      {token}")];
+    assert!(endings.iter().any(|ending| line.starts_with(ending)), "{line}");
 }
 
 /// A shell script that writes its token to a file `count` times and ignores SIGTERM.
@@ -515,9 +537,10 @@ fn wait_to_write(cluster: &Cluster) -> Process {
 #[track_caller]
 fn assert_in_turn(cluster: &Cluster) {
     let text = text_of(cluster, "lines");
-    let tokens: Vec<_> = text.lines().collect();
+    let mut tokens: Vec<_> = text.lines().collect();
     assert!(tokens.is_sorted(), "both holders wrote at the same time: {tokens:?}");
-    assert_eq!((tokens.first(), tokens.last()), (Some(&"1"), Some(&"2")));
+    tokens.dedup();
+    assert_last_tokens(cluster, &tokens.join("\n"), 2);
 }
 
 #[test]
@@ -563,13 +586,17 @@ fn f1_cli3_the_write_of_a_suspended_holder_is_rejected_by_its_token() {
     );
     let suspended = lock_run(&cluster, &["x", "--ttl", "6s"], &first);
     until("the first line is written", || cluster.folder().join("written").exists().then_some(()));
+    let stale = last_token(&cluster);
     // `lock run` cannot stop its command now, and the command does not notice.
     suspended.signal(Signal::STOP);
     let second = format!("{store} journal $PAXOS_LOCK_TOKEN second");
     lock_run(&cluster, &["x", "-w", "60"], &second).wait().assert_ok();
     fs::write(cluster.folder().join("go"), "").unwrap();
     assert_eq!(text_of(&cluster, "code"), "1");
-    assert_eq!(text_of(&cluster, "journal"), "1 first\n2 second");
+    assert_eq!(
+        text_of(&cluster, "journal"),
+        format!("{stale} first\n{} second", last_token(&cluster))
+    );
     suspended.signal(Signal::CONT);
     suspended.wait().assert_error(76, &["the lock is lost"]);
 }

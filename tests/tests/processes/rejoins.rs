@@ -185,7 +185,10 @@ fn check_chat() {
 
 fn check_locks() {
     let line = ["run", "x", "--ttl", "60s", "--", "printenv", "PAXOS_LOCK_TOKEN"];
-    check_numbered_replies("lock", &line);
+    let outputs = outputs_during_losses("lock", &mut started("lock", RoleLayout::Combined), &line);
+    // Tokens follow the date, so they have gaps.
+    let tokens: BTreeSet<_> = outputs.iter().collect();
+    assert_exact("lock", outputs.len(), (outputs.len() - tokens.len(), 0));
 }
 
 #[test]

@@ -1,10 +1,14 @@
 //! A restored cluster reuses no number of the old one, nor of an earlier restore.
 
+use std::fs;
+
 use paxos_net::Client;
 use paxos_tests::processes::binary::COUNTER;
-use paxos_tests::processes::cluster::path_text;
+use paxos_tests::processes::cluster::{copy, path_text};
 use paxos_tests::processes::locks::{LOCK, LONG_TIMEOUT};
-use paxos_tests::processes::{Cluster, CommandOutput};
+use paxos_tests::processes::machine::Machine;
+use paxos_tests::processes::process::app_command;
+use paxos_tests::processes::{Cluster, CommandOutput, Process, until};
 use serde_json::Value;
 
 use crate::http_client::{first_event, get};
@@ -27,26 +31,72 @@ fn json_lines(cluster: &Cluster, line: &str) -> Vec<Value> {
 
 /// Acquires and releases a lock. Returns the token and the session.
 fn grant(cluster: &Cluster) -> [u64; 2] {
-    let granted = json_lines(cluster, "acquire job --ttl 1h").remove(0);
+    let granted = json_lines(cluster, "acquire job").remove(0);
     run(cluster, &format!("release --session {}", granted["session"])).assert_ok();
     ["token", "session"].map(|field| granted[field].as_u64().unwrap())
 }
 
-#[test]
-fn tokens_and_sessions_rise_with_each_restore_of_one_backup() {
-    let mut old = Cluster::started_with_http(LOCK, &["init"]);
-    assert_eq!(grant(&old), [1, 1]);
-    let backup = back_up(&old);
-    assert_eq!(grant(&old), [2, 2]);
-    let mut last = grant(&old);
-    old.kill_all();
-    for _ in 0..2 {
-        let next = grant(&Cluster::started_with_http(LOCK, &["restore", &backup]));
-        for (last, next) in last.into_iter().zip(next) {
-            assert!(last < next && next < 1 << 53, "{next} after {last}");
-        }
-        last = next;
+#[track_caller]
+fn assert_rising(last: [u64; 2], next: [u64; 2]) {
+    for (last, next) in last.into_iter().zip(next) {
+        assert!(last < next && next < 1 << 53, "{next} after {last}");
     }
+}
+
+#[test]
+fn a_restored_lock_service_waits_and_then_has_higher_tokens_and_sessions() {
+    let mut old = Cluster::started_with_http(LOCK, &["init"]);
+    grant(&old);
+    let backup = back_up(&old);
+    let last = grant(&old);
+    old.kill_all();
+    assert_rising(last, grant(&Cluster::started_with_http(LOCK, &["restore", &backup])));
+}
+
+#[test]
+fn a_restored_lock_service_says_why_it_grants_no_free_lock() {
+    let old = Cluster::started_with_http(LOCK, &["init"]);
+    // The wait follows the longest ttl, and then outlasts this test.
+    run(&old, "acquire other --ttl 1h").assert_ok();
+    let new = Cluster::started_with_http(LOCK, &["restore", &back_up(&old)]);
+    run(&new, "acquire job -n").assert_error(75, &["after a restore"]);
+    let _waiter = new.spawn(&["acquire", "job"]);
+    until("`show` explains the queue", || {
+        run(&new, "show job").stdout.contains("after a restore; 1 waiting").then_some(())
+    });
+}
+
+#[test]
+fn tokens_and_sessions_rise_after_all_disks_have_gone_back() {
+    let mut cluster = Cluster::started_with_http(LOCK, &["init"]);
+    grant(&cluster);
+    cluster.kill_all();
+    let disks = [1, 2, 3].map(|node| cluster.node_folder(node).join("data"));
+    for disk in &disks {
+        copy(disk, &disk.with_extension("image"));
+    }
+    cluster.start_all();
+    let last = grant(&cluster);
+    cluster.kill_all();
+    for disk in &disks {
+        fs::remove_dir_all(disk).unwrap();
+        fs::rename(disk.with_extension("image"), disk).unwrap();
+    }
+    cluster.start_all();
+    assert_rising(last, grant(&cluster));
+}
+
+#[test]
+#[cfg_attr(any(not(target_os = "linux"), feature = "portable"), ignore = "needs LD_PRELOAD")]
+fn a_backup_from_the_future_is_restored_with_a_warning() {
+    let old = Cluster::started_with_http(COUNTER, &["init"]);
+    old.incr("hits", 1);
+    let mut restore = app_command(COUNTER, ["restore", &back_up(&old), "--dir", "new"]);
+    restore.args(["--nodes", "127.0.0.1:1"]).current_dir(old.folder());
+    Machine { clock_offset_s: -30 * 24 * 3600, ..Machine::default() }.apply(&mut restore);
+    let output = Process::start(restore).wait();
+    output.assert_ok();
+    assert!(output.stderr.contains("s ahead of the clock of this host"), "{output:?}");
 }
 
 /// The first request id of a new session.

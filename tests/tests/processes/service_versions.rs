@@ -26,7 +26,9 @@ async fn start_with<S: StateMachine>(cluster: &mut Cluster) -> NodeHandle {
 async fn check_runs_version_2<S: StateMachine>(create: &str, body: &str, request: &str) {
     let mut cluster = Cluster::with_http(S::NAME, &["init"]);
     let node = start_with::<S>(&mut cluster).await;
-    assert_eq!(send(cluster.http_address(2), create, "1", body).status, 200);
+    let created = send(cluster.http_address(2), create, "1", body);
+    assert_eq!(created.status, 200);
+    let request = &request.replace("SESSION", &created.body["session"].to_string());
     let body = if request.starts_with("PUT") { r#"{"ttl":900}"# } else { "" };
     let answer = send(cluster.http_address(2), request, "2", body);
     assert!(answer.status == 200 && answer.body["warning"].is_null(), "{answer:?}");
@@ -39,8 +41,12 @@ async fn nodes_of_the_released_types_apply_the_commands_of_version_2() {
     check_runs_version_2::<Counters>("POST /v1/counters/a/incr", "", "DELETE /v1/counters/a").await;
     let message = r#"{"name":"ada","text":"hi"}"#;
     check_runs_version_2::<Chat>("POST /v1/rooms/a/messages", message, "DELETE /v1/rooms/a").await;
-    check_runs_version_2::<LockService>("POST /v1/locks/a", r#"{"ttl":600}"#, "PUT /v1/sessions/1")
-        .await;
+    check_runs_version_2::<LockService>(
+        "POST /v1/locks/a",
+        r#"{"ttl":600}"#,
+        "PUT /v1/sessions/SESSION",
+    )
+    .await;
 }
 
 #[tokio::test]
@@ -63,7 +69,9 @@ fn a_held_upgrade_says_that_it_ignores_a_new_ttl() {
     fs::write(&settings, "hold_upgrade = true").unwrap();
     cluster.start_all();
     let http = cluster.http_address(2).to_owned();
-    let session = send(&http, "POST /v1/locks/new", "1", r#"{"ttl":600}"#).body["session"].take();
+    // The restored service grants nothing yet, so the session is that of a waiter.
+    let waits = r#"{"ttl":600,"wait":true}"#;
+    let session = send(&http, "POST /v1/locks/new", "1", waits).body["session"].take();
     let renew = || send(&http, &format!("PUT /v1/sessions/{session}"), "2", r#"{"ttl":"1h"}"#);
     assert!(renew().body["warning"].as_str().unwrap().contains("ttl and command are ignored"));
 

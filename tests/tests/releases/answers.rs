@@ -45,29 +45,42 @@ fn assert_same_values_of(cluster: &SampleCluster, file: &Path, is_selected: fn(&
     }
 }
 
-/// Like [`assert_same_values`] for a restored lock service. Grants after a restore have tokens and
-/// sessions that follow from its time. The first two releases reused those of the old cluster.
-pub fn assert_same_values_with_new_tokens(cluster: &SampleCluster, file: &Path) {
-    let mut released = false;
-    let mut answers = Vec::new();
-    for recorded in read(file) {
-        answers.push((repeat(cluster, &recorded), recorded));
+/// Like [`assert_same_values`] for a lock service that still waits after its restore. It skips the
+/// lines from the first release on, because they lead to grants.
+pub fn assert_same_values_before_grants(cluster: &SampleCluster, file: &Path) {
+    for recorded in read(file).iter().take_while(|recorded| !recorded.line.starts_with("release")) {
+        let Recorded { line, output: old, .. } = recorded;
+        let new = repeat(cluster, recorded);
+        assert!(is_kept(old, &new), "{}: {line}\n{old}\n{new}", file.display());
     }
-    let first_number = answers.last().unwrap().0[0]["token"].as_u64().unwrap();
-    assert!((1_000_000_000_000_000..1 << 53).contains(&first_number), "{first_number}");
-    let mut sessions = first_number..;
-    for (new, Recorded { line, output: mut old, .. }) in answers {
+    cluster.run("acquire snapshot-free -n --timeout 60s").assert_error(75, &["after a restore"]);
+}
+
+/// Like [`assert_same_values`] for a lock service that was restored or has risen to a new version.
+/// Its new tokens and sessions are dates in microseconds, so they differ from the recorded ones.
+pub fn assert_same_values_with_new_tokens(cluster: &SampleCluster, file: &Path) {
+    let renumber = |old: &mut Value, new: &Value| {
+        let number = new.as_u64().unwrap();
+        assert!((1_000_000_000_000_000..1 << 53).contains(&number), "{number}");
+        *old = new.clone();
+    };
+    let mut released = false;
+    for recorded in read(file) {
+        let new = repeat(cluster, &recorded);
+        let Recorded { line, output: mut old, .. } = recorded;
         released |= line.starts_with("release");
         if line.starts_with("acquire") {
-            old[0]["token"] = json!(first_number);
-            old[0]["session"] = json!(sessions.next());
+            renumber(&mut old[0]["token"], &new[0]["token"]);
+            renumber(&mut old[0]["session"], &new[0]["session"]);
         } else if line.starts_with("list") && released {
             // These two locks have passed to their waiting sessions.
             let locks = old[0]["locks"].as_array_mut().unwrap().iter_mut();
-            for lock in locks.filter(|lock| lock["name"] == "snapshot" || lock["name"] == "tail") {
-                lock["last"] = json!(first_number);
-                if let Some(holder) = lock.get_mut("holder") {
-                    holder["token"] = json!(first_number);
+            for (lock, new) in locks.zip(new[0]["locks"].as_array().unwrap()) {
+                if lock["name"] == "snapshot" || lock["name"] == "tail" {
+                    renumber(&mut lock["last"], &new["last"]);
+                    if let Some(holder) = lock.get_mut("holder") {
+                        holder["token"] = new["last"].clone();
+                    }
                 }
             }
         }

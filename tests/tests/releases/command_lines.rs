@@ -28,7 +28,7 @@ fn all_recorded_flags_and_values_are_accepted() {
 
 #[test]
 fn lock_run_understands_both_meanings_of_the_flag_o() {
-    let cluster = SampleCluster::restore("056cc99", "lock");
+    let cluster = SampleCluster::open("056cc99", "lock");
     for (arguments, name) in
         [("-o json x --", "x"), ("x -o json --", "x"), ("-o json --", "json"), ("-o json", "json")]
     {

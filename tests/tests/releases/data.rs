@@ -14,7 +14,7 @@ use serde_json::Value;
 
 use crate::answers::{
     assert_same_fields, assert_same_replies_and_settings, assert_same_values,
-    assert_same_values_with_new_tokens,
+    assert_same_values_before_grants, assert_same_values_with_new_tokens,
 };
 use crate::sample_cluster::SampleCluster;
 use crate::samples::{
@@ -169,12 +169,25 @@ fn backups_of_the_other_releases_are_restored() {
     others.for_each(assert_backups_are_restored);
 }
 
+/// The sessions in these backups have long ttls, so each restored service waits for 60 s.
+#[test]
+#[ignore = "slow: .ci/run 'slow tests'"]
+fn restored_lock_services_grant_after_their_wait() {
+    let clusters: Vec<_> =
+        releases().map(|release| (release, SampleCluster::restore(release, "lock"))).collect();
+    for (release, cluster) in clusters {
+        // One command must end within the time limit of a test, which is not longer than the wait.
+        (0..12).find_map(|_| cluster.run("run waited -w 10 --timeout 60s -- true").ok()).unwrap();
+        assert_same_values_with_new_tokens(&cluster, &sample(release, "lock/restored.jsonl"));
+    }
+}
+
 fn assert_backups_are_restored(release: &str) {
     for app in APPS {
         let cluster = SampleCluster::restore(release, app);
         let file = sample(release, app).join("restored.jsonl");
         match app {
-            "lock" => assert_same_values_with_new_tokens(&cluster, &file),
+            "lock" => assert_same_values_before_grants(&cluster, &file),
             _ => assert_same_values(&cluster, &file),
         }
     }
@@ -207,7 +220,12 @@ fn assert_opens(release: &str, app: &'static str, listing: &str) -> SampleCluste
     // After this, stale reads return all contents too.
     list_at_every_replica(&cluster, listing);
     let contents = sample(release, app).join("contents.jsonl");
-    assert_same_values(&cluster, &contents);
+    if app == "lock" {
+        until("the service has risen", || has_newest_lock_service(&cluster).then_some(()));
+        assert_same_values_with_new_tokens(&cluster, &contents);
+    } else {
+        assert_same_values(&cluster, &contents);
+    }
     let listed = list_at_every_replica(&cluster, listing);
     cluster.restart_from_new_snapshots();
     assert_same_replies_and_settings(&cluster, &contents);
@@ -238,4 +256,10 @@ fn roles_in(cluster: &SampleCluster, command: &str, field: &str) -> String {
     let role =
         |node: &Value| format!("{} {}", node["node"], node["role"].as_str().unwrap_or("down"));
     listed[field].as_array().unwrap().iter().map(role).collect::<Vec<_>>().join(", ")
+}
+
+/// Whether a new session has a date as its number.
+fn has_newest_lock_service(cluster: &SampleCluster) -> bool {
+    let probe = cluster.run("run probe --timeout 60s -- printenv PAXOS_LOCK_SESSION");
+    probe.assert_ok().len() == 16
 }

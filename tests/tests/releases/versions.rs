@@ -19,7 +19,7 @@ fn every_app_prints_its_versions() {
         let output = SampleCluster::empty(app).run("--version");
         let service = match app {
             "chat" => "service version 3",
-            "lock" => "service version 4",
+            "lock" => "service version 5",
             _ => "service version 2",
         };
         let versions = VERSIONS.replace("service version 2", service);

@@ -103,7 +103,7 @@ fn simulated_clients_send_every_command_of_each_service() {
         ChatRequest::decode(command).unwrap().to_commands()
     });
     assert_every_command_runs::<LockServiceV2>(Service::Lock, |command| {
-        vec![LockRequest::decode(command).unwrap().to_command()]
+        Vec::from_iter(LockRequest::decode(command).unwrap().to_command())
     });
 }
 
@@ -111,7 +111,7 @@ fn simulated_clients_send_every_command_of_each_service() {
 #[ignore = "slow: .ci/run 'long sweeps'"]
 fn simulated_lock_clients_get_every_kind_of_reply() {
     let expected = "Opened Held Waiting Taken Renewed Released Closed Expired NotHolder NotYours \
-                    HeldByOther Free OtherMode AlreadyStarted BadPeriod BadTimes";
+                    HeldByOther Free OtherMode AlreadyStarted BadPeriod BadTimes Restored";
     let expected = expected.split(' ').map(str::to_owned).collect();
     assert_names(Service::Lock, &expected, |_, reply| {
         format!("{:?}", LockReply::decode(reply)).split('(').take(1).map(str::to_owned).collect()

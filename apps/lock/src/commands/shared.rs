@@ -28,6 +28,9 @@ const HOLDER_MESSAGE_DELAY: Duration = Duration::from_secs(1);
 /// Time limit for reading the holder, or four round trips if that is longer.
 const HOLDER_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// Why a free lock is not granted.
+pub const RESTORE_WAIT: &str = "the service grants no lock for up to 60 s after a restore";
+
 /// Parses the name of a lock.
 ///
 /// # Errors
@@ -85,11 +88,15 @@ pub async fn show_holder_later(locks: &LockClient, name: &str, output: &Output) 
     pending().await
 }
 
-/// Describes the first holder of a lock, if there is one and the cluster answers soon.
+/// Describes the first holder of a lock, or why a free one has a queue. `None` if neither applies,
+/// or if the cluster does not answer soon.
 pub async fn describe_holder(locks: &LockClient, name: &str) -> Option<String> {
     let limit = HOLDER_TIMEOUT.max(4 * locks.client().round_trip());
     let shown = timeout(limit, locks.show(name, ReadLevel::Lease)).await;
-    let LockView { holders, holding, .. } = shown.ok()?.ok()?.answer;
+    let LockView { holders, holding, waiting, .. } = shown.ok()?.ok()?.answer;
+    if holding == 0 && waiting > 0 {
+        return Some(format!("{name} is free, but {RESTORE_WAIT}"));
+    }
     let HolderView { identity, client, held_ms, .. } = holders.first()?;
     let others = others(holding - 1);
     Some(format!("{name} is held by {identity}{others} for {}: {client}", seconds(*held_ms)))
@@ -108,12 +115,11 @@ pub fn others(count: u64) -> String {
 pub async fn not_acquired(locks: &LockClient, name: &str, error: AcquireError) -> anyhow::Error {
     let holder = match error {
         AcquireError::NotAcquired(_) => describe_holder(locks, name).await,
-        _ => None,
+        _ => return fault(error),
     };
-    match holder {
-        Some(holder) => Fault::new(Exit::TryAgain, format!("not acquired: {holder}")).into(),
-        None => fault(error),
-    }
+    let why =
+        holder.unwrap_or_else(|| format!("another session has held {name}, or {RESTORE_WAIT}"));
+    Fault::new(Exit::TryAgain, format!("not acquired: {why}")).into()
 }
 
 /// Adds the exit code to an error.

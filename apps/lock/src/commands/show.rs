@@ -12,7 +12,7 @@ use lock::starts::{LastStart, StartState};
 use lock::{LockMode, Token};
 
 use crate::commands::compat::lock_json::LockJson;
-use crate::commands::shared::{others, parse_name, seconds, with_locks};
+use crate::commands::shared::{RESTORE_WAIT, others, parse_name, seconds, with_locks};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -54,6 +54,7 @@ impl ShowLock {
 fn text(lock: &LockView) -> String {
     let LockView { name, last, mode, holding, waiting, .. } = lock;
     let mut lines = vec![match mode {
+        None if *waiting > 0 => format!("{name} is free, but {RESTORE_WAIT}; {waiting} waiting"),
         None if *last == Token(0) => format!("{name} is free"),
         None => format!("{name} is free; its last token is {last}"),
         Some(LockMode::Exclusive) => format!("{name} is held with token {last}; {waiting} waiting"),

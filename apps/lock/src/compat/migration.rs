@@ -98,7 +98,12 @@ impl OldLock {
         let mode = LockMode::Exclusive;
         let holders = self.holder.into_iter().map(|(session, _, since)| (session, since));
         let queue = self.queue.into_iter().map(|(session, since)| Waiter { session, mode, since });
-        Lock { last: self.last, mode, holders: holders.collect(), queue: queue.collect() }
+        Lock {
+            last: self.last,
+            mode: mode.into(),
+            holders: holders.collect(),
+            queue: queue.collect(),
+        }
     }
 }
 

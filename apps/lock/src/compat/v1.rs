@@ -123,7 +123,7 @@ impl StateMachine for LockService {
     }
 
     fn next_deadline(&self) -> Option<Time> {
-        self.sessions.next_deadline()
+        self.first_deadline()
     }
 
     fn on_timer(&mut self, context: &mut Context<'_>) {
@@ -135,7 +135,7 @@ impl StateMachine for LockService {
     }
 
     fn on_restore(&mut self, _: u64) {
-        self.renew_after_restore();
+        self.prepare_restore();
     }
 
     // The hooks of release 24bdc03. A service that contains this one calls them from its own hooks,

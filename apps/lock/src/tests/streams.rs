@@ -14,6 +14,7 @@ enum Step {
     Pass(u64),
     ChangeLeader,
     Restart,
+    Restore,
 }
 
 fn session() -> impl Strategy<Value = LockSession> {
@@ -57,6 +58,7 @@ fn step() -> impl Strategy<Value = Step> {
         2 => (0..SPAN).prop_map(Step::Pass),
         1 => Just(Step::ChangeLeader),
         1 => Just(Step::Restart),
+        1 => Just(Step::Restore),
     ]
 }
 
@@ -106,6 +108,8 @@ proptest! {
                 Step::Pass(micros) => scenario.advance(micros),
                 Step::ChangeLeader => scenario.change_leader(),
                 Step::Restart => scenario.driver.restart(),
+                // The numbers stay low, so that the commands still name open sessions.
+                Step::Restore => scenario.restore(1),
             }
             observer.check(&scenario);
         }
@@ -115,18 +119,19 @@ proptest! {
 #[test]
 fn replicas_agree_and_survive_snapshots() {
     paxos_testkit::check::<LockServiceV2>()
-        .commands(|random, _| {
-            let session = LockSession(random.below(6));
+        .commands(|random, state| {
+            let known = state.0.sessions.ids().chain([LockSession(1)]);
+            let session = random.pick(known.collect::<Vec<_>>()).unwrap();
             let name = random.pick(["a", "b"]).unwrap();
             match random.below(9) {
                 0 | 1 => LockCommand::Open { times: TERMS, client: ClientInfo::default() },
                 2 => LockCommand::Renew { session },
                 3 => LockCommand::Close { session },
-                4 => LockCommand::Release {
-                    session,
-                    name: name.into(),
-                    token: Token(random.below(3)),
-                },
+                4 => {
+                    let shown = state.query(Query::Show { name: name.into() });
+                    let Answer::Lock(lock) = shown else { panic!("{shown:?}") };
+                    LockCommand::Release { session, name: name.into(), token: lock.last }
+                }
                 5 => {
                     let ttl = Some(Duration::from_secs(random.below(30)));
                     LockCommand::Amend { session, ttl, command: None }

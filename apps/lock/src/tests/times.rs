@@ -102,6 +102,8 @@ fn neither_a_restore_nor_a_late_batch_changes_a_period() {
     assert!(scenario.starts_at(Duration::ZERO));
     scenario.restore(1_000);
     scenario.advance(1);
+    // The restored service waits before it grants the lock.
+    scenario.advance(SPAN);
     assert!(!scenario.starts_at(PERIOD / 2));
     assert!(scenario.starts_at(PERIOD), "the hosts count the time since the backup");
 

@@ -10,7 +10,7 @@ use paxos_core::{
 use serde_json::{Value as Json, json};
 
 use super::Detection::Seeds;
-use super::plans::frequent_faults;
+use super::plans::{frequent_faults, latest_framework};
 use super::role_bugs::{edit, replicas, sent};
 use super::{Canary, Property};
 use crate::simulation::lock_requests::LockRequest;
@@ -65,7 +65,7 @@ pub(super) const CANARIES: &[Canary] = &[
         rule: "a session expires within twice its ttl, however often the leader changes",
         source: "the rules in `apps/lock/src/expiry.rs`",
         detected_by: Seeds(lock_service),
-        bug: renews_for_each_leader,
+        bug: || deviates(Deviation::LocksOfVersion2),
     },
     Canary {
         id: "expired-session-stays-in-queue",
@@ -99,11 +99,50 @@ pub(super) const CANARIES: &[Canary] = &[
         detected_by: Seeds(lock_service),
         bug: || changes_locks(share_all),
     },
+    Canary {
+        id: "tokens-ignore-the-date",
+        property: Property::Safety,
+        rule: "tokens and sessions are at least the date, so they rise if all disks go back",
+        source: "the rule of `next_number` in `apps/lock/src/ids.rs`",
+        detected_by: Seeds(|plan| in_version(plan, 5)),
+        bug: || deviates(Deviation::LocksWithoutDate),
+    },
+    Canary {
+        id: "old-slots-get-dated-tokens",
+        property: Property::Safety,
+        rule: "the slots before version 5 replay with the old numbers",
+        source: "the rule of `is_dated` in `apps/lock/src/ids.rs`",
+        detected_by: Seeds(|plan| in_version(plan, 4)),
+        bug: || deviates(Deviation::LocksOfVersion5),
+    },
+    Canary {
+        id: "restored-service-grants-at-once",
+        property: Property::Safety,
+        rule: "a restored service grants no lock while a holder of the old cluster can rely on it",
+        source: "the rules in `apps/lock/src/restore_wait.rs`",
+        detected_by: Seeds(|plan| in_version(plan, 5)),
+        bug: || changes_locks(|_, _, locks| set_end_of_wait(locks, 0)),
+    },
+    Canary {
+        id: "restored-service-waits-for-ever",
+        property: Property::Progress,
+        rule: "the wait after a restore ends",
+        source: "the rules in `apps/lock/src/restore_wait.rs`",
+        detected_by: Seeds(|plan| in_version(plan, 5)),
+        bug: || changes_locks(|_, _, locks| set_end_of_wait(locks, u64::MAX)),
+    },
 ];
 
 /// The plan of [`frequent_faults`] with the lock service.
 fn lock_service(plan: Plan) -> Plan {
     frequent_faults(plan).with_service(Service::Lock)
+}
+
+/// The same with a date, and in this version of the service.
+fn in_version(plan: Plan, version: u32) -> Plan {
+    let mut plan = lock_service(latest_framework(plan));
+    plan.membership.service_version = version;
+    Plan { upgrades: false, ..plan }
 }
 
 /// Changes the state of a replica. The locks are passed in their serialized form.
@@ -132,9 +171,10 @@ fn sessions(locks: &mut Json) -> impl Iterator<Item = (u64, &mut Json)> {
     sessions.map(|(id, session)| (id.parse().expect("a session is a number"), session))
 }
 
-/// All locks.
+/// All locks, without the notes in their table.
 fn all_locks(locks: &mut Json) -> impl Iterator<Item = (&String, &mut Json)> {
-    locks["locks"]["locks"].as_object_mut().into_iter().flatten()
+    let entries = locks["locks"]["locks"].as_object_mut().into_iter().flatten();
+    entries.filter(|(_, entry)| entry["mode"] != "note")
 }
 
 fn as_number(json: &Json) -> u64 {
@@ -167,12 +207,18 @@ fn keep_deadlines(batch: &Batch, state: &mut State, _: &mut Json) {
     state.leader = batch.by;
 }
 
-/// All replicas run the branch that the service keeps for old slots.
-fn renews_for_each_leader() -> Box<dyn PlantedBug> {
-    replicas(Comparison::ByCheckers, |_, replica, slot, value| {
-        replica.machine().deviate(Deviation::LocksOfVersion2);
+/// All replicas run a branch that the service keeps for other slots.
+fn deviates(deviation: Deviation) -> Box<dyn PlantedBug> {
+    replicas(Comparison::ByCheckers, move |_, replica, slot, value| {
+        replica.machine().deviate(deviation);
         replica.apply(slot, value)
     })
+}
+
+fn set_end_of_wait(locks: &mut Json, end: u64) {
+    if let Some(note) = locks["locks"]["locks"].get_mut("end of the wait") {
+        note["last"] = json!(end);
+    }
 }
 
 fn stay_in_queue(batch: &Batch, _: &mut State, locks: &mut Json) {

@@ -56,6 +56,14 @@ pub(super) const CANARIES: &[Canary] = &[
         detected_by: Seeds(timers_and_wrong_dates),
         bug: ignores_dates_of_peers,
     },
+    Canary {
+        id: "dates-of-silent-peers-count",
+        property: Property::Safety,
+        rule: "a leader announces a date only with readings of a quorum that are at most 5 s old",
+        source: "the rule of `Announcer`",
+        detected_by: Seeds(long_outages),
+        bug: keeps_dates_of_peers,
+    },
 ];
 
 /// Three voters with few commands. All clocks run at the right rate, and one shows a wrong date.
@@ -71,6 +79,15 @@ fn timers_and_wrong_dates(plan: Plan) -> Plan {
         wrong_dates: [NodeId(1)].into(),
         ..plan
     }
+}
+
+/// Right clocks, and faults that outlast a reading of a clock.
+fn long_outages(plan: Plan) -> Plan {
+    let mut plan = Plan { wrong_dates: Default::default(), ..timers_and_wrong_dates(plan) };
+    for rate in plan.faults.values_mut() {
+        *rate = FaultRate { interval: Duration::from_secs(10), duration: Duration::from_secs(12) };
+    }
+    Plan { fault_period: Duration::from_secs(60), ..plan }
 }
 
 /// Many clients with keys. After quiet hours, an isolated leader lasts long enough to propose their
@@ -134,6 +151,20 @@ fn ignores_dates_of_peers() -> Box<dyn PlantedBug> {
     upkeeps(|upkeep, readings, mut input, out| {
         if let UpkeepInput::Message(_, ExtendedMessage::Date(date)) = &mut input {
             *date = readings.date;
+        }
+        upkeep.handle(readings, input, out);
+    })
+}
+
+/// A new leader acts as if all peers had just repeated their dates.
+fn keeps_dates_of_peers() -> Box<dyn PlantedBug> {
+    upkeeps(|upkeep, readings, input, out| {
+        if matches!(input, UpkeepInput::Leader(_)) {
+            let peers: Vec<_> = upkeep.status().links.links().keys().copied().collect();
+            for peer in peers {
+                let date = ExtendedMessage::Date(readings.date);
+                upkeep.handle(readings, UpkeepInput::Message(peer, date), out);
+            }
         }
         upkeep.handle(readings, input, out);
     })

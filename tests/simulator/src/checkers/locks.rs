@@ -2,9 +2,11 @@
 //! replies and events of the nodes. A lock has one holder at a time, unless all holders share it. A
 //! grant ends when the holder releases the lock or its session expires. Tokens rise. Waiting
 //! sessions get the lock in order. Only an admin ends the sessions of other clients. A command with
-//! a period starts once in it, unless it replaces a killed or a withdrawn one.
+//! a period starts once in it, unless it replaces a killed or a withdrawn one. From version
+//! 5 on, tokens and sessions follow the date. After a restore, no lock is granted for 10 s.
 
 mod lifetime;
+mod restore_wait;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::hash::{Hash, Hasher};
@@ -17,6 +19,7 @@ use rustc_hash::FxHasher;
 use serde::{Deserialize, Serialize};
 
 use self::lifetime::Lifetime;
+use self::restore_wait::RestoreWait;
 use crate::simulation::lock_requests::{ADMIN, LockReply, LockRequest, PERIOD, times};
 
 /// The content of one slot, and the result of its execution.
@@ -24,6 +27,8 @@ use crate::simulation::lock_requests::{ADMIN, LockReply, LockRequest, PERIOD, ti
 pub struct SlotResult {
     /// The version of the service in this slot.
     pub version: u32,
+    /// The least number of a new session or token by the date; 0 before version 5.
+    pub date_number: u64,
     /// For a batch: replicated time after it, and the ballot of the leader that stamped it.
     pub stamp: Option<(Time, Ballot)>,
     /// The command, if any.
@@ -78,6 +83,8 @@ pub struct Locks {
     time: Time,
     leader: Ballot,
     version: u32,
+    date_number: u64,
+    wait: Option<RestoreWait>,
     /// The sequence number and the reply of the last command of each client.
     last_replies: BTreeMap<SessionId, (u64, LockReply)>,
     /// The highest session id.
@@ -232,24 +239,47 @@ impl Locks {
     }
 
     fn check_slot(&mut self, result: SlotResult) -> CheckResult {
-        let SlotResult { version, stamp, command, events } = result;
+        let SlotResult { version, date_number, stamp, command, events } = result;
+        self.date_number = date_number;
         self.version = version;
         self.unexplained = events;
         if let Some((stamp, by)) = stamp {
-            let jump = stamp.since(self.time);
+            let before = self.time;
+            let jump = stamp.since(before);
             self.time = self.time.max(stamp);
             if by != self.leader {
                 self.leader = by;
+                if let Some(wait) = &mut self.wait {
+                    wait.on_leader_change(before, jump);
+                }
                 for session in self.sessions.values_mut() {
                     session.lifetime.on_leader_change(self.time, jump, session.times, version);
                 }
             }
         }
         self.expire_sessions()?;
+        self.end_wait_if_over()?;
         if let Some(command) = command {
             self.check_command(command)?;
         }
         self.check_unexplained_events()
+    }
+
+    /// The wait has no event of its own, so only a grant shows that it has ended before its limit.
+    fn end_wait_if_over(&mut self) -> CheckResult {
+        let Some(wait) = self.wait else { return Ok(()) };
+        let has_grant =
+            self.unexplained.iter().any(|(_, event)| matches!(event, LockEvent::Granted { .. }));
+        if has_grant && self.time < wait.earliest {
+            return Err(format!("a lock is granted after a restore, before {}", wait.earliest));
+        }
+        if has_grant || self.time >= wait.latest {
+            self.wait = None;
+            for lock in self.locks.keys().copied().collect::<Vec<_>>() {
+                self.grant_to_next(lock)?;
+            }
+        }
+        Ok(())
     }
 
     /// Checks that every event has a cause.
@@ -363,7 +393,7 @@ impl Locks {
     fn next_in_queue(&mut self, lock: u64) -> Option<(u64, LockMode)> {
         let state = self.locks.get_mut(&lock)?;
         let (_, mode) = *state.queue.front()?;
-        if state.admits(mode) { state.queue.pop_front() } else { None }
+        if self.wait.is_none() && state.admits(mode) { state.queue.pop_front() } else { None }
     }
 
     /// Checks the event that grants a lock to this session. Returns the token.
@@ -388,8 +418,12 @@ impl Locks {
         }
         let state = self.locks.entry(lock).or_default();
         let joins = !state.holders.is_empty();
-        if if joins { token != state.last } else { token <= state.last } {
-            return Err(format!("lock {lock} is granted with {token} after {}", state.last));
+        let expected = if joins { state.last } else { self.date_number.max(state.last + 1) };
+        if token != expected {
+            let last = state.last;
+            return Err(format!(
+                "lock {lock} is granted with {token} after {last}, not with {expected}"
+            ));
         }
         state.last = token;
         state.mode = mode;
@@ -445,6 +479,7 @@ impl Locks {
         let session = match request {
             LockRequest::Open { times: number } => return self.opened(sender, number, reply),
             LockRequest::Revoke { lock } => return self.revoked(sender, lock),
+            LockRequest::Restore => return Ok(self.restored()),
             LockRequest::Release { session, lock, token }
                 if !self.is_held(lock, session, token) =>
             {
@@ -496,9 +531,10 @@ impl Locks {
     }
 
     fn opened(&mut self, owner: u64, number: u64, reply: LockReply) -> Result<LockReply, String> {
-        let LockReply::Opened(id) = reply else { return Ok(LockReply::Opened(self.opened + 1)) };
-        if id <= self.opened {
-            return Err(format!("session {id} is opened after {}", self.opened));
+        let expected = self.date_number.max(self.opened + 1);
+        let LockReply::Opened(id) = reply else { return Ok(LockReply::Opened(expected)) };
+        if id != expected {
+            return Err(format!("session {id} is opened after {}, not {expected}", self.opened));
         }
         self.opened = id;
         let times = times(number);
@@ -506,6 +542,15 @@ impl Locks {
         lifetime.renew(self.time, times, self.version);
         self.sessions.insert(id, Session { owner, times, lifetime });
         Ok(reply)
+    }
+
+    /// A restore renews every session by the rules of version 2.
+    fn restored(&mut self) -> LockReply {
+        for session in self.sessions.values_mut() {
+            session.lifetime.renew(self.time, session.times, 2);
+        }
+        self.wait = Some(RestoreWait::begin(self.time));
+        LockReply::Restored
     }
 
     fn released(&mut self, session: u64, lock: u64, token: u64) -> Result<LockReply, String> {
@@ -605,7 +650,7 @@ impl Locks {
             let place = LockReply::Waiting(index as u64 + 1);
             return Ok(if state.queue[index].1 == mode { place } else { LockReply::OtherMode });
         }
-        if state.queue.is_empty() && state.admits(mode) {
+        if self.wait.is_none() && state.queue.is_empty() && state.admits(mode) {
             return self.take_grant(lock, session, mode).map(LockReply::Held);
         }
         if !waits {

@@ -130,7 +130,7 @@ impl World<'_> {
             self.check_applied_date(node, value, applied)?;
         }
         self.check_service_slot(*slot, value, (outcomes, events))?;
-        self.check_lock_events(node, *slot, value, (outcomes, events))
+        self.check_lock_events(node, *slot, value, applied.date, (outcomes, events))
     }
 
     pub(super) fn compare_live_state(&mut self, node: NodeId) -> Result<(), String> {

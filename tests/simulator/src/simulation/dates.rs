@@ -9,10 +9,10 @@ use super::world::World;
 use crate::checkers::dates::Reading;
 
 /// The date at the start of a run.
-const FIRST_DATE: Duration = Duration::from_secs(1_800_000_000);
+pub(super) const FIRST_DATE: Duration = Duration::from_secs(1_800_000_000);
 
 /// A wrong clock is ahead by this on a node with an odd id, and otherwise behind.
-const DATE_ERROR: Duration = Duration::from_secs(24 * 3600);
+pub(super) const DATE_ERROR: Duration = Duration::from_secs(24 * 3600);
 
 impl World<'_> {
     /// What the clock of a host shows.

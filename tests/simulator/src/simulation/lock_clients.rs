@@ -9,7 +9,7 @@ use std::time::Duration;
 use lock::{IfHeld, LockMode};
 use paxos_core::{Event, NodeId, Outcome, Random, Slot, Time, Value};
 
-use super::lock_requests::{LOCKS, LockReply, LockRequest, SESSION_TIMES, times};
+use super::lock_requests::{LOCKS, LockReply, LockRequest, SESSION_TIMES, date_for_locks, times};
 use super::services::Service;
 use super::workload::{LoggedCommand, is_of_sum};
 use super::world::World;
@@ -228,6 +228,8 @@ fn unusual_request(random: &mut Random, own: u64, version: u32) -> LockRequest {
         4 => LockRequest::Release { session, lock, token: random.below(20) },
         // Excluded: an amendment in version 1. The gateway refuses it before it reaches the log.
         5 | 6 if version >= 2 => LockRequest::Amend { session, times: random.below(SESSION_TIMES) },
+        // Excluded: restores in earlier versions, so that most runs have no waits of 10 s.
+        7 if version >= 5 => LockRequest::Restore,
         _ => {
             let mode = if random.below(4) == 0 { mode } else { LockMode::Exclusive };
             let if_held =
@@ -265,6 +267,7 @@ impl World<'_> {
         node: NodeId,
         slot: Slot,
         value: &Value,
+        date: Option<Duration>,
         (outcomes, events): (&[Outcome], &[Event]),
     ) -> Result<(), String> {
         if self.plan.service != Service::Lock {
@@ -272,6 +275,9 @@ impl World<'_> {
         }
         let version = self.rules_in(slot);
         let mut result = SlotResult { version, ..SlotResult::default() };
+        if self.agreement.memberships().at(slot).service_version >= 5 {
+            result.date_number = date.map_or(0, |date| date_for_locks(date).as_micros() as u64);
+        }
         if let Value::Commands(batch) = value {
             result.stamp = self.timeline.after(slot).map(|moment| (moment.time, batch.by));
             result.command = lock_command(value, outcomes);

@@ -10,6 +10,8 @@ use lock::{
     Period, SessionTimes, Token,
 };
 
+use super::dates::{DATE_ERROR, FIRST_DATE};
+
 /// Commands from this number up to [`LOCK_REQUESTS_END`] are requests to the lock service.
 pub const LOCK_REQUESTS: u64 = 1 << 62;
 
@@ -89,6 +91,8 @@ pub enum LockRequest {
         /// The session.
         session: u64,
     },
+    /// Treat the present state as a backup that has just been restored.
+    Restore,
 }
 
 /// A reply of the lock service.
@@ -126,6 +130,8 @@ pub enum LockReply {
     BadPeriod,
     /// The time to live does not exceed the grace period.
     BadTimes,
+    /// The service has begun the wait after a restore.
+    Restored,
     /// Any other rejection. It must not occur.
     Refused,
 }
@@ -135,6 +141,12 @@ pub fn times(number: u64) -> SessionTimes {
     let ttl = Duration::from_millis(500 << (number / 2));
     let grace = if number.is_multiple_of(2) { ttl / 4 } else { Duration::ZERO };
     SessionTimes { ttl, grace }
+}
+
+/// The date that the lock service sees. A request has only 24 bits for a session or a token, so
+/// each second since the earliest wrong date becomes a microsecond.
+pub fn date_for_locks(date: Duration) -> Duration {
+    Duration::from_micros(date.saturating_sub(FIRST_DATE - DATE_ERROR).as_secs())
 }
 
 /// The name of a lock.
@@ -159,7 +171,7 @@ impl LockRequest {
     /// The session that the request names.
     pub fn session(self) -> Option<u64> {
         match self {
-            LockRequest::Open { .. } | LockRequest::Revoke { .. } => None,
+            LockRequest::Open { .. } | LockRequest::Revoke { .. } | LockRequest::Restore => None,
             LockRequest::Acquire { session, .. }
             | LockRequest::Renew { session }
             | LockRequest::Release { session, .. }
@@ -188,6 +200,7 @@ impl LockRequest {
             LockRequest::Revoke { lock } => (5, lock, 0, 0),
             LockRequest::Amend { session, times } => (6, 0, session, times),
             LockRequest::WithdrawStart { session, lock } => (7, lock, session, 0),
+            LockRequest::Restore => (8, 0, 0, 0),
         };
         LOCK_REQUESTS
             | kind << 56
@@ -218,14 +231,15 @@ impl LockRequest {
             5 => LockRequest::Revoke { lock },
             6 => LockRequest::Amend { session, times: argument },
             7 => LockRequest::WithdrawStart { session, lock },
+            8 => LockRequest::Restore,
             _ => return None,
         })
     }
 
-    /// Converts to a command of the lock service.
-    pub fn to_command(self) -> LockCommand {
+    /// Converts to a command of the lock service. A restore is none.
+    pub fn to_command(self) -> Option<LockCommand> {
         let session = LockSession(self.session().unwrap_or_default());
-        match self {
+        Some(match self {
             LockRequest::Open { times: number } => {
                 LockCommand::Open { times: times(number), client: ClientInfo::default() }
             }
@@ -249,12 +263,13 @@ impl LockRequest {
                 LockCommand::WithdrawStart { session, name: lock_name(lock) }
             }
             LockRequest::Close { .. } => LockCommand::Close { session },
-        }
+            LockRequest::Restore => return None,
+        })
     }
 }
 
 /// The replies without an argument, in the order of their codes.
-const PLAIN_REPLIES: [LockReply; 14] = {
+const PLAIN_REPLIES: [LockReply; 15] = {
     use LockReply::*;
     [
         Taken,
@@ -271,6 +286,7 @@ const PLAIN_REPLIES: [LockReply; 14] = {
         BadPeriod,
         BadTimes,
         Refused,
+        Restored,
     ]
 };
 
@@ -344,6 +360,7 @@ mod tests {
             LockRequest::Renew { session },
             LockRequest::Release { session, lock, token },
             LockRequest::Close { session },
+            LockRequest::Restore,
         ] {
             assert_eq!(LockRequest::decode(request.encode()), Some(request));
         }

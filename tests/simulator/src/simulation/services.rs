@@ -17,7 +17,7 @@ use super::client::Sum;
 use super::counter_requests::{
     COUNTER_NAMES, COUNTER_REQUESTS, CounterReply, CounterRequest, UNIT, encode_counters,
 };
-use super::lock_requests::{LockReply, LockRequest, lock_name};
+use super::lock_requests::{LockReply, LockRequest, date_for_locks, lock_name};
 
 /// The service that the clients of a run use.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -68,6 +68,10 @@ pub(crate) enum Deviation {
     ChatOfVersion2,
     /// A change of leader renews every lock session, as in version 2.
     LocksOfVersion2,
+    /// The lock service gets no date.
+    LocksWithoutDate,
+    /// The lock service follows the date from version 3 on.
+    LocksOfVersion5,
 }
 
 impl StateMachine for Services {
@@ -101,10 +105,19 @@ impl StateMachine for Services {
             }
             return reply;
         }
-        let request = LockRequest::decode(command).map(LockRequest::to_command);
-        let reply =
-            request.map(|request| LockReply::from_service(self.locks.apply(context, request)));
-        reply.unwrap_or(LockReply::Refused).encode()
+        let Some(request) = LockRequest::decode(command) else {
+            return LockReply::Refused.encode();
+        };
+        let reply = self.with_locks(context, |locks, context| match request.to_command() {
+            Some(command) => LockReply::from_service(locks.apply(context, command)),
+            None => {
+                // A restore counts from the last step of the service. The checker knows this one.
+                locks.on_timer(context);
+                locks.on_restore(1);
+                LockReply::Restored
+            }
+        });
+        reply.encode()
     }
 
     /// The sum, or the counters. The other one is 0, because a run uses only one of them.
@@ -129,7 +142,7 @@ impl StateMachine for Services {
             self.sum.on_timer(context);
         }
         if is_due(self.locks.next_deadline()) {
-            self.locks.on_timer(context);
+            self.with_locks(context, LockServiceV2::on_timer);
         }
     }
 
@@ -139,12 +152,12 @@ impl StateMachine for Services {
         if self.deviation.get() == Some(Deviation::LocksOfVersion2) {
             context.version = version.min(2);
         }
-        self.locks.on_leader_change(context);
+        self.with_locks(context, LockServiceV2::on_leader_change);
         context.version = version;
     }
 
     fn on_upgrade(&mut self, context: &mut Context<'_>, to: u32) {
-        self.locks.on_upgrade(context, to);
+        self.with_locks(context, |locks, context| locks.on_upgrade(context, to));
     }
 
     fn snapshot(&self, version: u32) -> Vec<u8> {
@@ -170,6 +183,28 @@ impl Services {
     /// Plants a bug into this instance.
     pub(crate) fn deviate(&self, deviation: Deviation) {
         self.deviation.set(Some(deviation));
+    }
+
+    /// Calls the lock service as if it were the service of the cluster.
+    fn with_locks<T>(
+        &mut self,
+        context: &mut Context<'_>,
+        call: impl FnOnce(&mut LockServiceV2, &mut Context<'_>) -> T,
+    ) -> T {
+        let date = context.date();
+        let version = context.version;
+        context.service = LockServiceV2::NAME;
+        context.set_date(date.map(date_for_locks));
+        match self.deviation.get() {
+            Some(Deviation::LocksWithoutDate) => context.set_date(None),
+            Some(Deviation::LocksOfVersion5) if version >= 3 => context.version = 5,
+            _ => {}
+        }
+        let result = call(&mut self.locks, context);
+        context.service = Self::NAME;
+        context.version = version;
+        context.set_date(date);
+        result
     }
 
     /// Messages of a room.

@@ -60,8 +60,8 @@ impl Plan {
             return self;
         }
         let mut random = Random::new(!self.adaptation.seed);
-        let versions = if self.upgrades { [1, 1, 2, 2] } else { [1, 2, 3, 4] };
-        self.membership.service_version = versions[random.below(4) as usize];
+        let versions = if self.upgrades { [1, 1, 2, 2, 4] } else { [1, 2, 3, 4, 5] };
+        self.membership.service_version = versions[random.below(5) as usize];
         if service != Service::Chat {
             return self;
         }

@@ -81,7 +81,7 @@ fn apply_in_version(
         });
         let leader = Ballot { round, node: NodeId(1), incarnation: 1 };
         let stamp = Some((Time(millis * 1000), leader));
-        let result = SlotResult { version, stamp, command, events };
+        let result = SlotResult { version, date_number: 0, stamp, command, events };
         locks.applied(NodeId(1), Slot(index as u64 + 1), result)?;
     }
     Ok(locks)
