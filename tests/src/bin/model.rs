@@ -74,7 +74,7 @@ proposer, and crashes are those of all acceptors together.
 In rejoin*, an acceptor loses its disk.
 In drop-*, commands fail. There, rounds are the entries about drops, acceptors are the deciding
 replicas, and commands are those of each slot. Crashes include shutdowns and power losses.
-In form-*, hosts form a cluster from a list of peers. There, acceptors are all hosts.
+In form-*, two commands order waiting hosts to form a cluster. There, acceptors are the hosts.
 
 Messages can be lost, duplicated and reordered without limit, between nodes and inside a node.
 tests/docs/model-check.md describes what is checked and what is not.
@@ -117,7 +117,9 @@ impl Search {
     fn large() -> Vec<Self> {
         let log = Configuration::large().into_iter().map(Search::Log);
         let leases = LeaseLengths::large().into_iter().map(Search::Leases);
-        log.chain(leases).chain(RejoinSearch::large().into_iter().map(Search::Rejoin)).collect()
+        let rejoins = RejoinSearch::large().into_iter().map(Search::Rejoin);
+        let formations = FormationSearch::large().into_iter().map(Search::Formation);
+        log.chain(leases).chain(rejoins).chain(formations).collect()
     }
 
     fn name(&self) -> &'static str {
@@ -264,7 +266,13 @@ fn formation_cells(bounds: &FormationSearch) -> [String; 10] {
     let mut cells = std::array::from_fn(|_| "-".to_owned());
     cells[0] = bounds.name.to_owned();
     cells[3] = bounds.hosts.to_string();
-    cells[9] = format!("{} listed", bounds.listed);
+    cells[9] = match (bounds.has_damage, bounds.late_host) {
+        (true, Some(_)) => "damage, late disk",
+        (true, None) => "damage",
+        (false, Some(_)) => "late disk",
+        (false, None) => "-",
+    }
+    .to_owned();
     cells
 }
 

@@ -183,7 +183,8 @@ fn all_configurations_have_different_names() {
     names.extend(leases.map(|one| one.name));
     names.extend(RejoinSearch::standard().iter().chain(&RejoinSearch::large()).map(|one| one.name));
     names.extend(DropSearch::standard().iter().map(|one| one.name));
-    names.extend(FormationSearch::standard().iter().map(|one| one.name));
+    let formations = FormationSearch::standard().into_iter().chain(FormationSearch::large());
+    names.extend(formations.map(|one| one.name));
     names.sort_unstable();
     let count = names.len();
     names.dedup();

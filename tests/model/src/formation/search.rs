@@ -1,25 +1,20 @@
-//! The states, steps and rules of the search. Host 0 is the founder.
+//! Runs the search: it applies each step, and checks the rules and the goals in each state.
 
 use std::time::Instant;
 
-use paxos_core::internal::{
-    FoundingRounds, formed_membership, founding_membership, refuses_clients, works_without_listed,
-};
-use paxos_core::{Configurations, MemberRole, Membership, NodeId, Slot};
-use stateright::{Checker, HasDiscoveries, Model, Property};
+use paxos_core::internal::refuses_clients;
+use paxos_core::{Configurations, Membership, Slot};
+use stateright::{Checker, Expectation, HasDiscoveries, Model, Property};
 
+use super::state::{Cluster, ClusterIndex, Host, Life, Process, State, Step};
 use super::{FormationBug, FormationRule, FormationSearch};
 use crate::interner::Interner;
 use crate::verdict::{Verdict, Violation};
 
 const ALL_RULES: &str = "all rules hold";
+const REPETITION_SERVES: &str = "a cluster serves after the first command has failed";
 const SECOND_SERVES: &str = "a second cluster serves after the loss of the first";
-
-const HOSTS_MAX: usize = 5;
-const CLUSTERS_MAX: usize = 2;
-
-/// While the founder remembers answers, each peer draws at most this many further nonces.
-const NONCES_MAX: u8 = 2;
+const FORMER_REJOINS: &str = "a host whose volume has a former life gets a new one";
 
 impl FormationSearch {
     /// Searches all histories within the bounds, or up to the first violation.
@@ -27,264 +22,91 @@ impl FormationSearch {
         let began = Instant::now();
         let search = Search { bounds: self, bug, memberships: Interner::new() };
         let checker = search.checker().finish_when(HasDiscoveries::AnyFailures).spawn_bfs().join();
-        let violation = checker.discovery(ALL_RULES).map(|path| {
+        let mut discoveries = checker.discoveries();
+        let violation = discoveries.remove(ALL_RULES).map(|path| {
             let rule =
                 checker.model().violated(path.last_state()).map_or(ALL_RULES, FormationRule::name);
             let trace = path.into_actions().into_iter().map(|step| format!("{step:?}"));
             Violation { rule, trace: trace.collect() }
         });
+        let properties = checker.model().properties().into_iter();
+        let goals = properties.filter(|property| property.expectation == Expectation::Sometimes);
+        let goals = goals.map(|goal| goal.name);
         Verdict {
             states: checker.unique_state_count(),
             transitions: checker.state_count(),
             depth: checker.max_depth(),
             took: began.elapsed(),
             violation,
-            unreached: checker.discovery(SECOND_SERVES).map_or(vec![SECOND_SERVES], |_| Vec::new()),
+            unreached: goals.filter(|goal| !discoveries.contains_key(goal)).collect(),
         }
     }
 }
 
-struct Search {
-    bounds: FormationSearch,
+pub(super) struct Search {
+    pub(super) bounds: FormationSearch,
     bug: Option<FormationBug>,
     memberships: Interner<Configurations>,
 }
 
-/// The numbers are indexes of clusters.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-enum Disk {
-    #[default]
-    Empty,
-    /// The node has a life, and has yet to format it.
-    Granted(u8),
-    Data(u8),
-    Damaged(u8),
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-struct Cluster {
-    membership: u32,
-    /// The founder has seen the state on this many learners, in their order.
-    caught_up: u8,
-    /// The hosts that have formatted their first life.
-    first_lives: [bool; HOSTS_MAX],
-}
-
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-struct State {
-    disks: [Disk; HOSTS_MAX],
-    clusters: Vec<Cluster>,
-    questions: Questions,
-    /// A rule that the last step has violated.
-    violated: Option<FormationRule>,
-}
-
-/// What the founder has asked. Nonces count from its first question, because it knows no older one.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-struct Questions {
-    nonces: [u8; HOSTS_MAX],
-    rounds: FoundingRounds,
-    /// The answers of the present round.
-    round: Vec<u64>,
-    has_begun: bool,
-    is_confirmed: bool,
-    /// Whether all listed peers were empty at one moment since the first question.
-    were_all_empty: bool,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Step {
-    /// The next peer of the round answers that it is empty.
-    Answer,
-    FounderRestarts,
-    Found,
-    GetLife {
-        host: usize,
-        cluster: u8,
-    },
-    Format {
-        host: usize,
-    },
-    /// Only with [`FormationBug::PeersFormatFirstLives`].
-    FormatFirstLife {
-        host: usize,
-        cluster: u8,
-    },
-    SeeState {
-        cluster: u8,
-    },
-    PromoteAll {
-        cluster: u8,
-    },
-    PromoteFurther {
-        host: usize,
-        cluster: u8,
-    },
-    LoseDisk {
-        host: usize,
-    },
-    DamageDisk {
-        host: usize,
-    },
-    /// The host starts from a copy of its disk, which was made while it first waited.
-    StartFromCopy {
-        host: usize,
-    },
-}
-
 impl Search {
-    fn has(&self, bug: FormationBug) -> bool {
+    pub(super) fn has(&self, bug: FormationBug) -> bool {
         self.bug == Some(bug)
     }
 
-    fn intern(&self, membership: Membership) -> u32 {
+    pub(super) fn is_late(&self, host: usize) -> bool {
+        self.bounds.late_host == Some(host)
+    }
+
+    pub(super) fn listed<'a>(&self, state: &'a State) -> &'a [Host] {
+        &state.hosts[..self.bounds.hosts]
+    }
+
+    pub(super) fn intern(&self, membership: Membership) -> u32 {
         self.memberships.id(Configurations::genesis(membership))
     }
 
-    fn with_membership<T>(&self, cluster: &Cluster, read: impl FnOnce(&Membership) -> T) -> T {
+    pub(super) fn with_membership<T>(
+        &self,
+        cluster: &Cluster,
+        read: impl FnOnce(&Membership) -> T,
+    ) -> T {
         read(&self.memberships.at(cluster.membership).newest().1)
     }
 
-    fn has_opened(&self, cluster: &Cluster) -> bool {
+    pub(super) fn has_opened(&self, cluster: &Cluster) -> bool {
         !refuses_clients(&self.memberships.at(cluster.membership), Slot::FIRST)
     }
 
-    fn has_quorum(&self, state: &State, index: u8) -> bool {
-        let cluster = &state.clusters[usize::from(index)];
-        let holders = (0..self.bounds.hosts).filter(|host| state.disks[*host] == Disk::Data(index));
-        let holders: Vec<_> = holders.map(id_of).collect();
-        self.with_membership(cluster, |membership| membership.quorums.is_phase2(&holders))
+    pub(super) fn has_quorum(&self, state: &State, index: ClusterIndex) -> bool {
+        let cluster = state.cluster(index);
+        let hosts = self.bounds.hosts;
+        let member = Process::Running(Life::present(index));
+        let running = (0..hosts).filter(|host| state.hosts[*host].process == member);
+        let running: Vec<_> = running.map(|host| cluster.node_of(host, hosts)).collect();
+        self.with_membership(cluster, |membership| membership.quorums.is_phase2(&running))
     }
 
-    fn serves(&self, state: &State, index: u8) -> bool {
-        let is_open =
-            self.has(FormationBug::NoGate) || self.has_opened(&state.clusters[usize::from(index)]);
+    fn serves(&self, state: &State, index: ClusterIndex) -> bool {
+        let is_open = self.has(FormationBug::NoGate) || self.has_opened(state.cluster(index));
         is_open && self.has_quorum(state, index)
     }
 
     fn violated(&self, state: &State) -> Option<FormationRule> {
-        let indexes = 0..state.clusters.len() as u8;
-        let serving: Vec<_> = indexes.filter(|index| self.serves(state, *index)).collect();
-        let lacks_voter = |index: &u8| {
-            self.with_membership(&state.clusters[usize::from(*index)], |membership| {
-                (0..self.bounds.listed).any(|host| !membership.quorums.contains(id_of(host)))
-            })
-        };
-        let of_serving = (serving.len() > 1).then_some(FormationRule::OneClusterServes);
-        let of_voters =
-            serving.iter().any(lacks_voter).then_some(FormationRule::ServesOnlyWhenFormed);
-        state.violated.or(of_serving).or(of_voters)
-    }
-
-    fn answers_empty(&self, disk: Disk) -> bool {
-        disk == Disk::Empty
-            || (matches!(disk, Disk::Damaged(_)) && self.has(FormationBug::DamagedIsEmpty))
-    }
-
-    /// The number of peers that the founder asks.
-    fn asked(&self) -> usize {
-        let listed = self.bounds.listed;
-        if self.has(FormationBug::MajoritySuffices) { listed / 2 } else { listed - 1 }
-    }
-
-    fn answer(&self, state: &mut State) -> Option<()> {
-        let questions = &mut state.questions;
-        questions.has_begun = true;
-        if questions.round.len() < self.asked() {
-            let host = 1 + questions.round.len();
-            self.answers_empty(state.disks[host]).then_some(())?;
-            questions.round.push(questions.nonces[host].into());
+        if state.violated.is_some() {
+            return state.violated;
         }
-        if questions.round.len() == self.asked() {
-            let round = std::mem::take(&mut questions.round);
-            questions.is_confirmed =
-                questions.rounds.confirm(round) || self.has(FormationBug::OneRound);
-        }
-        Some(())
-    }
-
-    fn found(&self, state: &mut State) -> Option<()> {
-        let voters = (0..self.bounds.listed).map(|host| (id_of(host), host.to_string()));
-        let membership = founding_membership(&Membership::of_voters(voters).ok()?).ok()?;
-        let index = state.clusters.len() as u8;
-        let cluster = Cluster {
-            membership: self.intern(membership),
-            caught_up: 0,
-            first_lives: [false; HOSTS_MAX],
-        };
-        state.clusters.push(cluster);
-        state.disks[0] = Disk::Data(index);
-        if !state.questions.were_all_empty {
-            state.violated = Some(FormationRule::AllWereEmpty);
-        }
-        Some(())
-    }
-
-    /// The host has closed its endpoint to ask for a life.
-    fn draw_nonce(state: &mut State, host: usize) -> Option<()> {
-        let questions = &mut state.questions;
-        if questions.has_begun && host > 0 {
-            questions.nonces[host] += 1;
-        }
-        (questions.nonces[host] <= NONCES_MAX).then_some(())
-    }
-
-    fn promote_all(&self, state: &mut State, index: u8) -> Option<()> {
-        let formed =
-            self.with_membership(&state.clusters[usize::from(index)], formed_membership).ok()?;
-        let is_abandoned = |disk: &Disk| match disk {
-            Disk::Data(other) | Disk::Damaged(other) => {
-                self.has_opened(&state.clusters[usize::from(*other)])
-            }
-            _ => false,
-        };
-        if state.disks[..self.bounds.listed].iter().any(is_abandoned) {
-            state.violated = Some(FormationRule::NoDataIsAbandoned);
-        }
-        let cluster = &mut state.clusters[usize::from(index)];
-        cluster.membership = self.intern(formed);
-        cluster.caught_up = 0;
-        Some(())
-    }
-
-    fn promote_further(&self, state: &mut State, host: usize, index: u8) -> Option<()> {
-        let cluster = &mut state.clusters[usize::from(index)];
-        let promoted = self.with_membership(cluster, |membership| {
-            // The hosts join in their order, so that the ids are their numbers.
-            let is_next = membership.next_id == id_of(host);
-            is_next.then(|| membership.added(MemberRole::Voter, host.to_string()).ok())?
-        })?;
-        let is_listed =
-            |address: &str| address.parse().is_ok_and(|host: usize| host < self.bounds.listed);
-        let is_allowed =
-            self.has(FormationBug::NoLimitOnVoters) || !works_without_listed(&promoted, is_listed);
-        is_allowed.then(|| cluster.membership = self.intern(promoted))
-    }
-
-    fn steps_of_cluster(&self, state: &State, index: u8, steps: &mut Vec<Step>) {
-        let cluster = &state.clusters[usize::from(index)];
-        let has_opened = self.has_opened(cluster);
-        let FormationSearch { hosts, listed, .. } = self.bounds;
-        for host in 0..if has_opened { hosts } else { listed } {
-            match state.disks[host] {
-                Disk::Empty if self.has(FormationBug::PeersFormatFirstLives) && host > 0 => {
-                    steps.push(Step::FormatFirstLife { host, cluster: index });
-                }
-                Disk::Empty | Disk::Damaged(_) => {
-                    steps.push(Step::GetLife { host, cluster: index })
-                }
-                Disk::Data(own) if own == index && host >= listed => {
-                    steps.push(Step::PromoteFurther { host, cluster: index });
-                }
-                _ => {}
+        let mut serving = 0;
+        for index in state.cluster_indexes().filter(|index| self.serves(state, *index)) {
+            serving += 1;
+            let voters = self.with_membership(state.cluster(index), |membership| {
+                membership.quorums.acceptors().count()
+            });
+            if voters < self.bounds.hosts {
+                return Some(FormationRule::ServesOnlyWhenFormed);
             }
         }
-        let next = 1 + usize::from(cluster.caught_up);
-        if !has_opened && next == listed {
-            steps.push(Step::PromoteAll { cluster: index });
-        } else if !has_opened && state.disks[next] == Disk::Data(index) {
-            steps.push(Step::SeeState { cluster: index });
-        }
+        (serving > 1).then_some(FormationRule::OneClusterServes)
     }
 }
 
@@ -297,84 +119,65 @@ impl Model for Search {
     }
 
     fn actions(&self, state: &State, steps: &mut Vec<Step>) {
-        if state.disks[0] == Disk::Empty && state.clusters.len() < CLUSTERS_MAX {
-            steps.push(if state.questions.is_confirmed { Step::Found } else { Step::Answer });
-            steps.push(Step::FounderRestarts);
+        // The checker continues for a while after a violation, and would report a longer trace.
+        if state.violated.is_some() {
+            return;
         }
-        for index in (0..state.clusters.len() as u8).filter(|index| self.has_quorum(state, *index))
-        {
-            self.steps_of_cluster(state, index, steps);
-        }
-        for host in 0..self.bounds.hosts {
-            match state.disks[host] {
-                Disk::Empty => continue,
-                Disk::Granted(_) => steps.push(Step::Format { host }),
-                Disk::Data(_) if host < self.bounds.listed => steps.push(Step::DamageDisk { host }),
-                _ => {}
-            }
-            steps.extend([Step::LoseDisk { host }, Step::StartFromCopy { host }]);
-        }
+        self.founding_steps(state, steps);
+        self.joining_steps(state, steps);
+        self.fault_steps(state, steps);
     }
 
     fn next_state(&self, last: &State, step: Step) -> Option<State> {
-        let mut state = last.clone();
+        let mut next = last.clone();
+        let state = &mut next;
         match step {
-            Step::Answer => self.answer(&mut state)?,
-            Step::FounderRestarts => state.questions = Questions::default(),
-            Step::Found => self.found(&mut state)?,
-            Step::GetLife { host, cluster } => {
-                Self::draw_nonce(&mut state, host)?;
-                state.disks[host] = Disk::Granted(cluster);
+            Step::TakeOrder { command, host } => self.take_order(state, command, host)?,
+            Step::Upload { command } => state.commands[command].order.as_mut()?.is_uploaded = true,
+            Step::AnswerEmpty { command } => self.answer_empty(state, command)?,
+            Step::Publish { command } => self.publish(state, command)?,
+            Step::WriteClusterFile { host, cluster } => {
+                self.write_cluster_file(state, host, cluster);
             }
-            Step::Format { host } => {
-                let Disk::Granted(cluster) = state.disks[host] else { return None };
-                state.disks[host] = Disk::Data(cluster);
-            }
-            Step::FormatFirstLife { host, cluster } => {
-                state.disks[host] = Disk::Data(cluster);
-                if std::mem::replace(
-                    &mut state.clusters[usize::from(cluster)].first_lives[host],
-                    true,
-                ) {
-                    state.violated = Some(FormationRule::OneDirectoryPerLife);
-                }
-            }
+            Step::GetLife { host } => self.get_life(state, host)?,
+            Step::Format { host } => self.format(state, host)?,
             Step::SeeState { cluster } => state.clusters[usize::from(cluster)].caught_up += 1,
-            Step::PromoteAll { cluster } => self.promote_all(&mut state, cluster)?,
-            Step::PromoteFurther { host, cluster } => {
-                self.promote_further(&mut state, host, cluster)?
-            }
-            Step::LoseDisk { host } => state.disks[host] = Disk::Empty,
-            Step::DamageDisk { host } => {
-                let Disk::Data(cluster) = state.disks[host] else { return None };
-                state.disks[host] = Disk::Damaged(cluster);
-            }
-            Step::StartFromCopy { host } => {
-                state.disks[host] = Disk::Empty;
-                if self.has(FormationBug::StoredNonce) {
-                    state.questions.nonces[host] = 0;
-                }
-            }
+            Step::PromoteAll { cluster } => self.promote_all(state, cluster),
+            Step::CommandDies { command } => state.commands[command].disconnect(),
+            Step::Restart { host } => self.restart(state, host),
+            Step::LoseDisk { host } => self.lose_disk(state, host),
+            Step::DamageDisk { host } => self.damage_disk(state, host)?,
+            Step::StartWithoutVolume { host } => self.start_without_volume(state, host),
+            Step::MountVolume { host } => Self::mount_volume(state, host),
         }
-        if state.disks[0] != Disk::Empty {
-            state.questions = Questions::default();
+        if state == last {
+            return None;
         }
-        let are_all_empty =
-            state.disks[..self.bounds.listed].iter().all(|disk| *disk == Disk::Empty);
-        state.questions.were_all_empty |= state.questions.has_begun && are_all_empty;
-        Some(state)
+        self.note_empty_moment(state);
+        Some(next)
     }
 
     fn properties(&self) -> Vec<Property<Self>> {
-        vec![
+        let mut properties = vec![
             Property::always(ALL_RULES, |search: &Self, state| search.violated(state).is_none()),
-            Property::sometimes(SECOND_SERVES, |search: &Self, state: &State| {
-                state.clusters.len() == CLUSTERS_MAX && search.serves(state, 1)
+            Property::sometimes(REPETITION_SERVES, |search: &Self, state: &State| {
+                let [first, second] = &state.commands;
+                !first.has_founded && second.has_founded && search.serves(state, 0)
             }),
-        ]
+            Property::sometimes(SECOND_SERVES, |search: &Self, state: &State| {
+                state.clusters.len() > 1 && search.serves(state, 1)
+            }),
+        ];
+        if self.bounds.late_host.is_some() {
+            properties.push(Property::sometimes(FORMER_REJOINS, |_, state: &State| {
+                let has_former =
+                    |host: &Host| host.folder.life().is_some_and(|life| life.is_former);
+                let is_granted = |host: &Host| matches!(host.process, Process::Granted(_));
+                !state.is_volume_missing
+                    && state.hidden.life().is_some()
+                    && state.hosts.iter().any(|host| has_former(host) && is_granted(host))
+            }));
+        }
+        properties
     }
-}
-
-fn id_of(host: usize) -> NodeId {
-    NodeId(host as u64 + 1)
 }
