@@ -25,7 +25,7 @@ pub(super) struct TokenFile {
 
 #[derive(PartialEq)]
 struct StoredToken {
-    /// The whole file. A password of the scheme `Basic` can carry any text.
+    /// The whole file. A password of the scheme `Basic` can carry any text without comments.
     text: String,
     /// Its lines without comments and line breaks; `None` if that is too short.
     token: Option<String>,
@@ -64,7 +64,10 @@ impl TokenFile {
 
     pub(super) fn schemes(&self) -> AcceptedSchemes {
         let Ok(Some(stored)) = &*self.contents.read() else { return AcceptedSchemes::default() };
-        AcceptedSchemes { basic: true, bearer: stored.forms().any(fits_header) }
+        AcceptedSchemes {
+            basic: stored.forms().next().is_some(),
+            bearer: stored.forms().any(fits_header),
+        }
     }
 
     fn store(&self, contents: Result<Option<StoredToken>, String>) {
@@ -80,6 +83,9 @@ impl TokenFile {
             );
         }
         match &contents {
+            Ok(Some(stored)) if stored.forms().next().is_none() => {
+                tracing::info!("HTTP accepts no token, because {path} has none");
+            }
             Ok(Some(stored)) if stored.others_can_read => {
                 tracing::warn!("other users can read the token in {path}: run chmod o-r on it");
             }
@@ -93,25 +99,27 @@ impl TokenFile {
 
 impl StoredToken {
     fn new(text: String, others_can_read: bool) -> Self {
-        let lines = text.split(['\n', '\r']).map(str::trim);
-        let token: String = lines.filter(|line| !line.starts_with('#')).collect();
+        let token: String = lines(&text).filter(|line| !is_comment(line)).collect();
         StoredToken { text, token: (token.len() >= TOKEN_MIN).then_some(token), others_can_read }
     }
 
+    /// A comment is never a part of a token. Otherwise the holder of a token that was commented out
+    /// could put `# ` before it.
     fn forms(&self) -> impl Iterator<Item = &str> {
-        self.token.iter().chain([&self.text]).map(String::as_str)
+        let whole = (!lines(&self.text).any(is_comment)).then_some(&self.text);
+        self.token.iter().chain(whole).map(String::as_str)
     }
 
     /// Why the token may not be what its author expects.
     fn flaw(&self) -> Option<&'static str> {
         // The characters of RFC 6750, section 2.1.
         let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~+/".contains(&byte);
-        if !self.forms().any(fits_header) {
+        if self.forms().next().is_none() {
+            Some("has no token of at least 16 characters beside its comments")
+        } else if !self.forms().any(fits_header) {
             Some("has no token that a header `Authorization: Bearer` can carry")
         } else if self.token.as_ref().is_some_and(|token| *token != self.text) {
             Some("has several lines. Those that do not begin with # are joined into one token")
-        } else if self.text.starts_with('#') {
-            Some("has only a comment, and that counts as the token. Delete the file to end access")
         } else if !self.text.trim_end_matches('=').bytes().all(is_allowed) {
             Some("has spaces, quotes or other unusual characters. They are a part of the token")
         } else {
@@ -124,6 +132,14 @@ impl StoredToken {
 pub fn tokens_in(text: &str) -> Option<(Vec<String>, Option<&'static str>)> {
     let stored = parse(text, false)?;
     Some((stored.forms().map(str::to_owned).collect(), stored.flaw()))
+}
+
+fn lines(text: &str) -> impl Iterator<Item = &str> {
+    text.split(['\n', '\r']).map(str::trim)
+}
+
+fn is_comment(line: &str) -> bool {
+    line.starts_with('#')
 }
 
 fn fits_header(text: &str) -> bool {
@@ -175,7 +191,16 @@ mod tests {
             assert_eq!(StoredToken::new(token.clone(), false).flaw(), None);
             let text = format!("{start}{between}{end}");
             let stored = StoredToken::new(text.clone(), false);
-            assert!(stored.forms().eq([&token, &text]) && stored.flaw().is_some());
+            assert!(stored.forms().next() == Some(&*token) && stored.flaw().is_some());
+            assert_eq!(stored.forms().any(|form| form == text), !text.contains('#'));
+        }
+    }
+
+    #[test]
+    fn a_comment_is_never_a_token() {
+        for text in ["# 0123456789abcdef", "#0123456789abcdef", "# the token of May\nshort"] {
+            let stored = StoredToken::new(text.to_owned(), false);
+            assert!(stored.forms().next().is_none() && stored.flaw().is_some(), "{text}");
         }
     }
 
@@ -186,8 +211,6 @@ mod tests {
             "TOKEN=0123456789abcdef",
             "\"0123456789abcdef\"",
             "0123456789abcdefä",
-            "# put the token here",
-            "# the token of May\nshort",
         ] {
             let stored = StoredToken::new(text.to_owned(), false);
             assert!(stored.forms().all(|form| form == text) && stored.flaw().is_some(), "{text}");
