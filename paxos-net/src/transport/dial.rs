@@ -17,7 +17,7 @@ use crate::transport::addresses;
 use crate::transport::network::Sockets;
 use crate::transport::packets::DialConfig;
 use crate::transport::path_probe::required_mtu;
-use crate::wire::close;
+use crate::wire::close::{self, OTHER_NODE};
 use crate::wire::discovery::WAITS_FOR_CLUSTER;
 use crate::wire::frame::Ended;
 use crate::wire::protocol::PeerRefusal;
@@ -108,6 +108,11 @@ impl DialError {
             ConnectionError::TimedOut => DialError::Silent { address: address.to_owned() },
             ConnectionError::TransportError(error) if error.reason.contains(WAITS_FOR_CLUSTER) => {
                 DialError::Failed(WAITS_FOR_CLUSTER.to_owned())
+            }
+            ConnectionError::TransportError(error)
+                if let Some((_, node)) = error.reason.split_once(OTHER_NODE) =>
+            {
+                DialError::Certificate(format!("{OTHER_NODE} at {address}{node}"))
             }
             _ if close::is_certificate(error) => DialError::Certificate(close::describe(error)),
             _ => DialError::Failed(close::describe(error)),

@@ -17,6 +17,9 @@ const CERTIFICATE_EXPIRED: u64 = 0x100 + 45;
 pub(crate) const OUTSIDE_DATES: &str =
     "has expired or is not valid yet: check the clocks of both hosts, and then its dates";
 
+/// Begins the error of a handshake with the wrong node. quinn passes on only its text.
+pub(crate) const OTHER_NODE: &str = "another node answers";
+
 /// A reason to close a connection. The code is part of the protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Close {

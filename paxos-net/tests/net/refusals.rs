@@ -173,7 +173,8 @@ async fn r8_sec3_a_link_refuses_a_node_with_another_identity() {
     let link = first.link(NodeId(2), address(&third));
     until("the reason is reported", || link.report().last_error.is_some()).await;
     let text = link.report().last_error.unwrap();
-    assert!(text.contains("peer-2.") && text.contains("peer-3."), "{text}");
+    let expected = format!("another node answers at {}: node 3 of cluster", address(&third));
+    assert!(text.contains(&expected), "{text}");
     assert!(three.met.lock().is_empty() && !one.is_up(2));
 }
 

@@ -19,8 +19,9 @@ use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 
 use crate::pki::chain::Certificate;
 use crate::pki::credentials::Credentials;
-use crate::pki::identity::{ANY_CLUSTER, Identity};
+use crate::pki::identity::{ANY_CLUSTER, Identity, IdentityRole};
 use crate::pki::revocations::Revocations;
+use crate::wire::close::OTHER_NODE;
 use crate::wire::discovery::WAITS_FOR_CLUSTER;
 
 /// The verifier for both ends of a connection.
@@ -95,6 +96,21 @@ impl ChainVerifier {
     }
 }
 
+/// Says which node has answered in the place of the dialled one. The caller has verified the chain.
+fn explain_other_name(certificate: &CertificateDer<'_>) -> Option<Error> {
+    let identity = Identity::of_certificate(certificate).ok()?;
+    let text = match identity.role {
+        IdentityRole::Peer(NodeId(0)) if identity.cluster == ANY_CLUSTER => {
+            WAITS_FOR_CLUSTER.to_owned()
+        }
+        IdentityRole::Peer(node) => {
+            format!("{OTHER_NODE}: node {} of cluster {}", node.0, identity.cluster)
+        }
+        _ => return None,
+    };
+    Some(Error::General(text))
+}
+
 impl ClientCertVerifier for ChainVerifier {
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
         self.clients.as_ref().map(|clients| clients.root_hint_subjects()).unwrap_or_default()
@@ -153,13 +169,8 @@ impl ServerCertVerifier for ChainVerifier {
             self.algorithms.all,
         )?;
         if self.checks_name {
-            verify_server_name(&parsed, name).map_err(|error| {
-                let waiting = Identity::peer(ANY_CLUSTER, NodeId(0));
-                if Identity::of_certificate(certificate).is_ok_and(|identity| identity == waiting) {
-                    return Error::General(WAITS_FOR_CLUSTER.to_owned());
-                }
-                error
-            })?;
+            verify_server_name(&parsed, name)
+                .map_err(|error| explain_other_name(certificate).unwrap_or(error))?;
         }
         Ok(ServerCertVerified::assertion())
     }
