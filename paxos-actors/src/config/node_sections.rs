@@ -1,5 +1,6 @@
 //! Changes the nodes in a cluster file without changing the rest of its text.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::io::{self, Write};
 use std::path::Path;
@@ -35,8 +36,22 @@ impl ClusterFile {
     /// # Errors
     /// See [`ClusterFileError`]. The file is unchanged then.
     pub fn set_address(path: &Path, node: NodeId, address: &str) -> Result<(), ClusterFileError> {
-        check_new_address(path, address)?;
-        edit(path, |nodes| set_address(nodes, node, address))
+        Self::set_addresses(path, &[(node, address.to_owned())].into())
+    }
+
+    /// Changes several addresses in one edit, so that nodes can exchange theirs.
+    pub(crate) fn set_addresses(
+        path: &Path,
+        moved: &BTreeMap<NodeId, String>,
+    ) -> Result<(), ClusterFileError> {
+        for address in moved.values() {
+            check_new_address(path, address)?;
+        }
+        edit(path, |nodes| {
+            for (node, address) in moved {
+                set_address(nodes, *node, address);
+            }
+        })
     }
 
     /// Removes a node from a cluster file. The file is replaced atomically.

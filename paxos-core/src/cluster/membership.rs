@@ -10,7 +10,6 @@ pub use shortfall::Shortfall;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -297,22 +296,30 @@ impl Membership {
         next.with_quorums_of_its_acceptors()
     }
 
-    /// This membership with another address for a member.
+    /// This membership with other addresses for some members, which may exchange theirs.
     ///
     /// # Errors
     /// [`MembershipError::NotAMember`] and [`MembershipError::AddressTaken`].
-    pub fn with_address(&self, node: NodeId, address: String) -> Result<Self, MembershipError> {
+    pub fn with_addresses(
+        &self,
+        moved: &BTreeMap<NodeId, String>,
+    ) -> Result<Self, MembershipError> {
         let mut next = self.clone();
-        let member = next.members.get_mut(&node).ok_or(MembershipError::NotAMember { node })?;
-        self.check_address_is_free(&address, node)?;
-        member.address = address;
+        for (&node, address) in moved {
+            let member = next.members.get_mut(&node).ok_or(MembershipError::NotAMember { node })?;
+            member.address.clone_from(address);
+        }
+        for (node, address) in moved {
+            next.check_address_is_free(address, *node)?;
+        }
         Ok(next)
     }
 
-    /// Checks that no member except `node` has this address.
+    /// Checks that no member except `node` has this address, in any spelling.
     fn check_address_is_free(&self, address: &str, node: NodeId) -> Result<(), MembershipError> {
+        let wanted = comparable_address(address);
         let mut others = self.members.iter().filter(|(other, _)| **other != node);
-        match others.find(|(_, member)| member.address == address) {
+        match others.find(|(_, member)| comparable_address(&member.address) == wanted) {
             Some((node, _)) => {
                 Err(MembershipError::AddressTaken { address: address.to_owned(), node: *node })
             }
@@ -442,9 +449,6 @@ impl Membership {
 /// final dot of a name, without which the resolver tries its search domains.
 pub fn comparable_address(address: &str) -> String {
     let address = address.trim().to_ascii_lowercase();
-    if let Ok(numeric) = address.parse::<SocketAddr>() {
-        return numeric.to_string();
-    }
     match address.rsplit_once(':') {
         Some((host, port)) => {
             format!("{}:{}", host.trim_end_matches('.'), port.trim_start_matches('0'))

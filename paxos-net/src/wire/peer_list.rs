@@ -43,7 +43,10 @@ impl PeerList {
 
     /// Whether two texts are spellings of one address.
     pub fn is_same(one: &str, other: &str) -> bool {
-        comparable_address(one) == comparable_address(other)
+        let comparable = |address: &str| {
+            comparable_address(Self::normalise(address).as_deref().unwrap_or(address))
+        };
+        comparable(one) == comparable(other)
     }
 
     /// The spelling of an address in a list.

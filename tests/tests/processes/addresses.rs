@@ -2,6 +2,8 @@
 
 use std::fs;
 
+use paxos_actors::ClusterFile;
+use paxos_core::NodeId;
 use paxos_tests::processes::cluster::path_text;
 use paxos_tests::processes::{Cluster, run};
 use serde_json::Value;
@@ -66,4 +68,35 @@ fn clients_learn_the_new_address_of_a_leader_that_has_moved() {
     let transfer = ["leader", "transfer", "1", "--cluster", path_text(&file)];
     let identity = ["--identity", path_text(&admin), "--timeout", "60s"];
     run(transfer.iter().chain(&identity)).assert_ok();
+}
+
+#[test]
+fn the_advice_of_doctor_records_a_cycle_of_addresses() {
+    let cluster = Cluster::init();
+    let old = [1, 2, 3].map(|node| cluster.address(node).to_owned());
+    let new = [&old[1], &old[2], &old[0]];
+    let outdated = fs::read_to_string(cluster.file()).unwrap();
+    // A file never has an address twice, so node 1 steps aside first.
+    for (node, address) in [(1, "127.0.0.1:9"), (3, new[2]), (2, new[1]), (1, new[0])] {
+        ClusterFile::set_address(&cluster.file(), NodeId(node), address).unwrap();
+    }
+    let mut nodes = [1, 2, 3].map(|node| cluster.serve(node, &[]));
+    for node in &mut nodes {
+        node.wait_for_line("ready");
+    }
+    assert_eq!(cluster.incr("hits", 1), 1);
+    let doctor = cluster.run(&["doctor", "--timeout", "60s"]).stdout;
+    let advice: Vec<_> =
+        doctor.split('`').filter(|part| part.starts_with("members move")).collect();
+    assert_eq!(advice.len(), 3, "{doctor}");
+    for line in advice {
+        cluster.run_as_admin(&line.split(' ').collect::<Vec<_>>()).assert_ok();
+        assert_eq!([1, 2, 3].map(|node| member_address(&cluster, node)).each_ref(), new);
+    }
+
+    // Node 2 is still at its address, so that is not free even by force.
+    cluster.run_as_admin(&["members", "move", "1", new[1], "--force"]).assert_error(64, &["own"]);
+    fs::write(cluster.file(), outdated).unwrap();
+    let expected = format!("another node answers at {}: node 3", old[0]);
+    cluster.run(&["get", "hits", "--via", "1", "--timeout", "1s"]).assert_error(77, &[&expected]);
 }

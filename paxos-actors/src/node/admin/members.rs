@@ -1,11 +1,13 @@
 //! Changes the members of a cluster through its log, and keeps the files of this host in step.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{fmt, fs};
 
+use paxos_core::membership::MembershipError;
 use paxos_core::{MemberRole, Membership, NodeId, Quorums, Slot};
-use paxos_net::internal::{add_member_addresses, measured_timeout};
+use paxos_net::internal::{Discovery, PeerAnswer, add_member_addresses, measured_timeout};
 use paxos_net::protocol::MembersReport;
 use paxos_net::wire::PeerList;
 use paxos_net::{Authority, Client, ClientConfig, ClientError, Credentials, Network};
@@ -60,6 +62,8 @@ pub struct MemberChange {
     pub folder: Option<PathBuf>,
     /// Why the cluster file of this host still names a removed node. No member needs that edit.
     pub stale_file: Option<AdminError>,
+    /// The new address of each node that [`ClusterAdmin::move_to`] has moved.
+    pub moved: BTreeMap<NodeId, String>,
 }
 
 /// An admin that uses this client, which has this configuration.
@@ -155,19 +159,25 @@ impl ClusterAdmin {
         Ok(self.remove_from_file(node, changed.await?))
     }
 
-    /// Records the new address of a node that already runs there, also in the cluster file.
+    /// Records the new address of a node that already runs there, also in the cluster file. If that
+    /// address belongs to a member that now answers elsewhere, the same change records its move.
     pub async fn move_to(&self, node: NodeId, address: &str) -> Result<MemberChange, AdminError> {
         if !self.is_forced {
             self.check_answer(node, address).await?;
         }
-        let moved = self.change(|known| Ok(known.with_address(node, address.to_owned())?));
+        let known = self.client.members().await?;
+        let (moved, next) = self.plan_moves(&known.membership, node, address).await?;
+        let change = async {
+            let changed = self.reconfigure(&known, next).await?;
+            Ok(MemberChange { moved: moved.clone(), ..changed })
+        };
         let Some(path) = &self.cluster_file else {
             PeerList::normalise(address).map_err(AdminError::Invalid)?;
-            return moved.await;
+            return change.await;
         };
         let (_, before) = self.read_file(path)?;
-        ClusterFile::set_address(path, node, address).map_err(invalid_address)?;
-        match moved.await {
+        ClusterFile::set_addresses(path, &moved).map_err(invalid_address)?;
+        match change.await {
             Err(AdminError::Call(cause @ ClientError::ChangeOutcomeUnknown(_))) => {
                 let advice = format!("node {} may have moved: check `members list`", node.0);
                 Err(AdminError::advised(advice, cause))
@@ -178,6 +188,53 @@ impl ClusterAdmin {
             }
             changed => changed,
         }
+    }
+
+    /// The move of a node, and those of the members that it displaces one after the other. No order
+    /// of single moves could record an exchange, because each would need a free address.
+    async fn plan_moves(
+        &self,
+        known: &Membership,
+        node: NodeId,
+        address: &str,
+    ) -> Result<(BTreeMap<NodeId, String>, Membership), AdminError> {
+        let mut moved = BTreeMap::from([(node, address.to_owned())]);
+        loop {
+            let error = match known.with_addresses(&moved) {
+                Ok(next) => return Ok((moved, next)),
+                Err(error) => error,
+            };
+            if let MembershipError::AddressTaken { node: displaced, .. } = error
+                && !moved.contains_key(&displaced)
+                && let Some(address) = self.find_moved(displaced, known, &moved).await?
+            {
+                moved.insert(displaced, address);
+            } else {
+                return Err(error.into());
+            }
+        }
+    }
+
+    /// The address at which a member proves its id, among the known ones that no move has `taken`.
+    async fn find_moved(
+        &self,
+        node: NodeId,
+        known: &Membership,
+        taken: &BTreeMap<NodeId, String>,
+    ) -> Result<Option<String>, AdminError> {
+        let recorded = known.members.values().map(|member| &member.address);
+        let is_free = |address: &&String| !taken.values().any(|to| PeerList::is_same(to, address));
+        let addresses: Vec<_> =
+            recorded.chain(self.config.nodes.values()).filter(is_free).cloned().collect();
+        let is_node = |answer: &PeerAnswer| {
+            matches!(answer, PeerAnswer::Member(member)
+                if member.cluster == self.config.cluster && member.node == node)
+        };
+        let discovery = Discovery::new(&self.config.credentials, &self.network)?;
+        let deadline = Instant::now() + self.config.timeout;
+        let patience = |answer: &PeerAnswer| is_node(answer).then_some(Duration::ZERO);
+        let mut answers = discovery.ask_all(addresses, Some(deadline), patience).await.into_iter();
+        Ok(answers.find(|(_, answer)| answer.as_ref().is_ok_and(is_node)).map(|(at, _)| at))
     }
 
     /// Fails if a learner lags: until it had caught up, the cluster would have one vote less.
@@ -241,7 +298,9 @@ impl ClusterAdmin {
         // The node that is replaced, or the rest of an attempt with an unknown outcome.
         let outdated: Vec<_> = nodes
             .into_iter()
-            .filter(|(id, at)| *id == node || (at == address && !next.members.contains_key(id)))
+            .filter(|(id, at)| {
+                *id == node || (PeerList::is_same(at, address) && !next.members.contains_key(id))
+            })
             .map(|(id, _)| id)
             .collect();
         ClusterFile::add_node(path, node, address, &outdated).map_err(invalid_address)?;
@@ -324,6 +383,7 @@ impl ClusterAdmin {
             added: None,
             folder: None,
             stale_file: None,
+            moved: BTreeMap::new(),
         })
     }
 

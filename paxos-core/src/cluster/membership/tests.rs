@@ -173,3 +173,16 @@ fn a_window_of_zero_slots_is_rejected() {
     let membership = Membership::of_voters([(NodeId(1), String::new())]).unwrap();
     assert_eq!(membership.with_alpha(0), Err(MembershipError::NoWindow));
 }
+
+#[test]
+fn members_can_exchange_addresses_but_never_share_one() {
+    let known = Membership::of_voters((1..=3).map(|id| (NodeId(id), format!("h{id}:1")))).unwrap();
+    let moved = |moves: &[(u64, &str)]| {
+        known.with_addresses(&moves.iter().map(|&(id, to)| (NodeId(id), to.to_owned())).collect())
+    };
+    let cycle = moved(&[(1, "h2:1"), (2, "h3:1"), (3, "h1:1")]).unwrap();
+    assert!(cycle.members.values().map(|member| &member.address).eq(["h2:1", "h3:1", "h1:1"]));
+    let taken = MembershipError::AddressTaken { address: "H3.:1".to_owned(), node: NodeId(3) };
+    assert_eq!(moved(&[(1, "h2:1"), (2, "H3.:1")]), Err(taken.clone()));
+    assert_eq!(known.added(MemberRole::Learner, "H3.:1".to_owned()), Err(taken));
+}

@@ -8,6 +8,7 @@ use paxos_core::encoding::marks::printable;
 use paxos_core::{Membership, NodeId};
 use paxos_net::client::ClientError;
 use paxos_net::protocol::NodeReport;
+use paxos_net::wire::PeerList;
 use paxos_net::{HealthFinding, Symptom};
 use serde::Serialize;
 
@@ -202,5 +203,5 @@ fn moved(report: &NodeReport, membership: &Membership) -> Option<Problem> {
         "it has moved from {before} to {now}: run `members move {node} {now}`, so that all nodes \
          and clients store it"
     );
-    (before != now).then(|| Problem::new(Check::Address, Some(report.node), text))
+    (!PeerList::is_same(before, now)).then(|| Problem::new(Check::Address, Some(report.node), text))
 }

@@ -2,6 +2,7 @@
 
 mod list;
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use clap::builder::TypedValueParser;
@@ -78,12 +79,14 @@ enum Action {
         #[command(flatten)]
         common: Common,
     },
-    /// Add a new node, and create its folder
+    /// Add a new node
     ///
-    /// The node gets a new number. Its folder, with a certificate and an empty data directory, is
-    /// created beside the cluster file, which must have ca/ beside it. The node is also added to
-    /// the cluster file. By default it is a learner, which does not vote. Start it, and promote it
-    /// once it has caught up.
+    /// The node gets a new number. By default it is a learner, which does not vote. Start it, and
+    /// promote it once it has caught up.
+    ///
+    /// With PAXOS_PEERS, its host starts with an empty folder and the same line as the others, and
+    /// joins by itself. With a cluster file, this command adds the node to that file, and creates
+    /// its folder beside it. That needs the folder ca/.
     #[command(after_help = ADD_EXAMPLES)]
     Add(Add),
     /// Make a learner a voter, once it has caught up
@@ -102,7 +105,8 @@ enum Action {
     ///
     /// First change the address in the cluster file of the node, and restart it. The other nodes
     /// find it when it connects to them. This command then makes the change permanent: it
-    /// informs all nodes and clients, and updates the cluster file here.
+    /// informs all nodes and clients, and updates the cluster file here. If the address belongs to
+    /// another member that has moved too, the same change records that move.
     #[command(after_help = MOVE_EXAMPLES)]
     Move(Move),
     /// Replace a node by a new one in a single membership change
@@ -191,6 +195,8 @@ struct Changed {
     folder: Option<PathBuf>,
     #[serde(skip)]
     quorums: Quorums,
+    #[serde(skip)]
+    moved: BTreeMap<NodeId, String>,
     /// What the cluster lacks after a forced change.
     #[serde(skip_serializing_if = "Option::is_none")]
     warning: Option<String>,
@@ -210,7 +216,7 @@ impl MembersCommand {
                     options.change(output, async |admin| admin.add(address, *role).await)?;
                 let node = changed.node.unwrap_or_default();
                 let mut text = format!("node {node} is a {role}");
-                text.push_str(&next_steps(&options.common, &changed));
+                text.push_str(&next_steps(&options.common, &changed, address));
                 if *role == MemberRole::Learner {
                     text.push_str(&format!("\nonce it has caught up, run: members promote {node}"));
                 }
@@ -229,25 +235,31 @@ impl MembersCommand {
             Action::Remove(MemberOptions { node, options }) => {
                 let changed =
                     options.change(output, async |admin| admin.remove(NodeId(*node)).await)?;
-                let warning = "\nfirst make sure that nothing starts it again: with an empty \
-                               folder, it would add itself as a new member";
-                let next = if options.common.uses_peers() { warning } else { "" };
-                show_removal(output, &changed, *node, next)
+                show_removal(output, &changed, *node, "")
             }
             Action::Move(Move { member: MemberOptions { node, options }, address }) => {
                 let change =
                     async |admin: &ClusterAdmin| admin.move_to(NodeId(*node), address).await;
-                show_change(
-                    output,
-                    &options.change(output, change)?,
-                    &format!("node {node} is at {address}"),
-                )
+                let changed = options.change(output, change)?;
+                let mut text = format!("node {node} is at {address}");
+                for (other, address) in changed.moved.iter().filter(|(other, _)| other.0 != *node) {
+                    text.push_str(&format!(
+                        "\nnode {} has moved too, and is at {address}",
+                        other.0
+                    ));
+                }
+                show_change(output, &changed, &text)
             }
             Action::Replace(Replace { member: MemberOptions { node, options }, address }) => {
                 let change =
                     async |admin: &ClusterAdmin| admin.replace(NodeId(*node), address).await;
                 let changed = options.change(output, change)?;
-                show_removal(output, &changed, *node, &next_steps(&options.common, &changed))
+                show_removal(
+                    output,
+                    &changed,
+                    *node,
+                    &next_steps(&options.common, &changed, address),
+                )
             }
         }
     }
@@ -277,6 +289,7 @@ impl ChangeOptions {
                 node: changed.added.map(|node| node.0),
                 folder: changed.folder,
                 quorums: changed.membership.quorums,
+                moved: changed.moved,
                 warning,
             })
         })
@@ -311,10 +324,14 @@ fn show_removal(output: &Output, changed: &Changed, node: u64, next: &str) -> an
     Err(Fault::new(Exit::TryAgain, text).into())
 }
 
-fn next_steps(common: &Common, changed: &Changed) -> String {
+fn next_steps(common: &Common, changed: &Changed, address: &str) -> String {
     let Some(node) = changed.node else { return String::new() };
     let Some(folder) = &changed.folder else {
-        return "\nrun `serve` on its host, with an empty folder and its PAXOS_ADDRESS".to_owned();
+        return format!(
+            "\non its host, run `serve` with an empty folder and the same variables as the others. \
+             Set PAXOS_ADDRESS={address} there, or add that entry to its PAXOS_PEERS. It then \
+             joins by itself"
+        );
     };
     let file = common.cluster_path();
     format!(
