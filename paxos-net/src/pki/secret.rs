@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::path::Path;
 use std::str::FromStr;
-use std::time::Duration;
 
 use crate::pki::authority::KeyKind;
 use crate::pki::certs::CertsError;
@@ -18,9 +17,6 @@ const SECRETS_MAX: usize = 4;
 
 /// Of 32 random bytes, fewer than this many differ with a probability below 10^-16.
 const DIFFERENT_BYTES_MIN: usize = 16;
-
-/// No process outlasts it. The key is only in the memory of a process that has the secret too.
-const ADMIN_LIFE: Duration = Duration::from_hours(50 * 365 * 24);
 
 const HOW_TO_CREATE: &str = "create one with `openssl rand -hex 32`";
 
@@ -47,12 +43,16 @@ impl ClusterSecret {
         let Some(secret) = variables.secret("PAXOS_SECRET", Self::from_str)? else {
             return Ok(None);
         };
-        let revoked = variables.list("PAXOS_REVOKED")?.into_iter().collect();
+        let revoked: BTreeSet<Serial> = variables.list("PAXOS_REVOKED")?.into_iter().collect();
         let further_trust = variables.file("PAXOS_EXTRA_CA_FILE")?;
         if let Some(Err(error)) =
             further_trust.as_ref().map(|pem| credentials::certificates(pem, Path::new("its file")))
         {
             return Err(VariableError::new("PAXOS_EXTRA_CA_FILE", error));
+        }
+        for serial in &revoked {
+            let checked = serial.check_revocable(further_trust.is_some());
+            checked.map_err(|why| VariableError::new("PAXOS_REVOKED", why))?;
         }
         Ok(Some(ClusterSecret {
             revoked,
@@ -67,8 +67,7 @@ impl ClusterSecret {
     /// [`CertsError::Making`] if the system provides no randomness.
     pub fn admin(&self) -> Result<Credentials, CertsError> {
         let identity = Identity::admin(ANY_CLUSTER, "admin")?;
-        let leaf = derive_authority(self, KeyKind::default())?.issue(&identity, ADMIN_LIFE)?;
-        Ok(Credentials::of_leaf(&leaf)?)
+        derive_authority(self, KeyKind::default())?.credentials(&identity)
     }
 }
 
@@ -129,7 +128,7 @@ fn bytes_of(digits: &str) -> Result<SecretBytes, String> {
 
 #[cfg(test)]
 mod tests {
-    use std::time::UNIX_EPOCH;
+    use std::time::{Duration, UNIX_EPOCH};
 
     use proptest::prelude::*;
 
@@ -184,6 +183,14 @@ mod tests {
             format!("{:?}", SECRET.parse::<ClusterSecret>().unwrap()),
             "ClusterSecret { .. }"
         );
+    }
+
+    #[test]
+    fn a_serial_number_that_can_revoke_nothing_is_refused() {
+        for serial in ["12".repeat(19), "12".repeat(8)] {
+            let error = read(&[("PAXOS_SECRET", SECRET), ("PAXOS_REVOKED", &serial)]).unwrap_err();
+            assert!(error.to_string().starts_with("PAXOS_REVOKED: "), "{error}");
+        }
     }
 
     proptest! {
