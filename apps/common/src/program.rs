@@ -69,6 +69,12 @@ Examples:
   {app} man-pages /usr/local/share/man/man1
   {app} man-pages pages && man -l pages/{app}-serve.1";
 
+const CHECK_VARIABLES_EXAMPLES: &str = "\
+Examples:
+  {app} check-variables
+  {app} check-variables --log json
+  {app} check-variables && systemctl restart paxos-{app}";
+
 /// Runs a whole program for the service `S`. [`program()`] adds options and subcommands.
 ///
 /// ```no_run
@@ -129,6 +135,9 @@ enum BuiltIn {
     /// Write a manual page for each command
     #[command(after_help = MAN_PAGES_EXAMPLES)]
     ManPages(ManPagesCommand),
+    /// Fail if a variable that begins with PAXOS_ is unknown, as every other command does
+    #[command(after_help = CHECK_VARIABLES_EXAMPLES)]
+    CheckVariables,
 }
 
 #[derive(Subcommand)]
@@ -312,7 +321,7 @@ impl<S: StateMachine> Program<S> {
         logging::start(output, level);
         let preset = self.preset.clone();
         match command {
-            BuiltIn::Dev(dev) if self.has_process_words && dev.wants_restarts() => {
+            BuiltIn::Dev(dev) if self.has_process_words && dev.wants_restarts()? => {
                 dev.run_with_restarts(output)
             }
             BuiltIn::Dev(dev) => dev.run(preset, &self.nodes, output),
@@ -329,6 +338,8 @@ impl<S: StateMachine> Program<S> {
             BuiltIn::Drops(command) => command.run(output),
             BuiltIn::Export(command) => command.run::<S>(output),
             BuiltIn::ManPages(command) => command.run(line()),
+            // The check has run before any command does.
+            BuiltIn::CheckVariables => Ok(Exit::Done),
         }
     }
 }

@@ -12,6 +12,7 @@ use std::{env, io};
 
 use bytes::Bytes;
 use paxos_core::{Access, AccessContext, Context, StateMachine, Time};
+use paxos_net::pki::Variables;
 use serde::{Deserialize, Serialize};
 
 /// Nodes and clients with this environment variable use padded commands.
@@ -75,7 +76,8 @@ impl<S: StateMachine> StateMachine for Padded<S> {
 
 /// Whether this process uses padded commands.
 pub fn is_enabled() -> bool {
-    static IS_ENABLED: LazyLock<bool> = LazyLock::new(|| env::var_os(VARIABLE).is_some());
+    static IS_ENABLED: LazyLock<bool> =
+        LazyLock::new(|| Variables::ENVIRONMENT.text(VARIABLE).is_some());
     *IS_ENABLED
 }
 

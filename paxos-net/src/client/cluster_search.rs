@@ -6,20 +6,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::mem;
-use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::Mutex;
 use paxos_core::{ClusterId, NodeId};
-use tokio::task::JoinSet;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::Instant;
 
-use super::discovery::{ANSWER_TIMEOUT, Asker, Discovery, FoundMember, PeerAnswer, PeerAnswers};
+use super::discovery::{
+    ANSWER_TIMEOUT, Discovery, EntryAnswer, FURTHER_ANSWERS, FoundMember, PeerAnswer, PeerAnswers,
+    Questions,
+};
 use crate::transport::dial::DialError;
 use crate::wire::PeerList;
-
-/// After the first answer, silent addresses have this long. The first member starts it again.
-const FURTHER_ANSWERS: Duration = Duration::from_millis(500);
 
 /// An answer that arrives between two rounds counts only if the next one begins within this time.
 const LATE_ANSWER_LIFE: Duration = Duration::from_secs(1);
@@ -39,26 +36,6 @@ pub struct ClusterSearch {
 /// The listed addresses lead to more than one cluster. The text names each with its addresses.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SeveralClusters(BTreeMap<ClusterId, Vec<String>>);
-
-/// The questions that the last round has left open. Without them, a host that answers at once
-/// would end every round before a distant member has completed its handshake.
-#[derive(Clone, Default)]
-pub(super) struct OpenQuestions(Arc<Mutex<Questions>>);
-
-#[derive(Default)]
-struct Questions {
-    entries: BTreeSet<String>,
-    running: JoinSet<EntryAnswer>,
-}
-
-/// What runs behind one entry of the list.
-struct EntryAnswer {
-    entry: String,
-    answer: Result<PeerAnswer, DialError>,
-    /// The members at each IP address, if the entry is a name of several hosts.
-    hosts: BTreeMap<String, FoundMember>,
-    arrived: Instant,
-}
 
 /// The answers of one round so far.
 struct Round<'a> {
@@ -83,7 +60,7 @@ impl Discovery {
         deadline: Option<Instant>,
     ) -> ClusterSearch {
         let limit = deadline.unwrap_or_else(|| Instant::now() + ANSWER_TIMEOUT);
-        let mut questions = mem::take(&mut *self.open.0.lock());
+        let mut questions = mem::take(&mut *self.open.lock());
         for entry in peers.addresses() {
             questions.ask(&self.asker, entry, limit);
         }
@@ -107,7 +84,7 @@ impl Discovery {
             }
         }
         if first_member.is_none() {
-            *self.open.0.lock() = questions;
+            *self.open.lock() = questions;
         }
         round.finish()
     }
@@ -146,42 +123,6 @@ impl fmt::Display for SeveralClusters {
 }
 
 impl std::error::Error for SeveralClusters {}
-
-impl Questions {
-    fn ask(&mut self, asker: &Asker, entry: &str, deadline: Instant) {
-        if self.entries.insert(entry.to_owned()) {
-            self.running.spawn(ask_entry(asker.clone(), entry.to_owned(), deadline));
-        }
-    }
-
-    /// `None` after the deadline, and if no question is open.
-    async fn next(&mut self, deadline: Instant) -> Option<EntryAnswer> {
-        let answer = timeout_at(deadline, self.running.join_next()).await.ok()??.ok()?;
-        self.entries.remove(&answer.entry);
-        Some(answer)
-    }
-}
-
-/// A dial takes the host that answers first, so it would hide a second cluster behind one name.
-async fn ask_entry(asker: Asker, entry: String, deadline: Instant) -> EntryAnswer {
-    let ask_hosts = async {
-        let hosts = timeout_at(deadline, asker.hosts_behind(&entry)).await.unwrap_or_default();
-        asker.ask_all(hosts, deadline, |_| Some(FURTHER_ANSWERS)).await
-    };
-    let (mut answer, answers) = tokio::join!(asker.ask(&entry, deadline), ask_hosts);
-    let mut hosts = BTreeMap::new();
-    for (address, of_host) in answers {
-        if let Ok(PeerAnswer::Member(member)) = of_host {
-            hosts.insert(address, member);
-        }
-    }
-    if let Some(member) = hosts.values().next()
-        && !matches!(answer, Ok(PeerAnswer::Member(_)))
-    {
-        answer = Ok(PeerAnswer::Member(member.clone()));
-    }
-    EntryAnswer { entry, answer, hosts, arrived: Instant::now() }
-}
 
 impl<'a> Round<'a> {
     fn new(peers: &'a PeerList, pin: Option<ClusterId>) -> Self {

@@ -1,20 +1,20 @@
 //! Asks an address which node of which cluster it is.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use paxos_core::encoding::marks::printable;
 use paxos_core::{ClusterId, NodeId};
 use quinn::Connection;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::cluster_search::OpenQuestions;
 use super::error::ClientError;
 use super::wire::handshake;
-use super::{bind, dial_config};
+use super::{ClientConfig, bind, dial_config};
 use crate::pki::credentials::Credentials;
 use crate::pki::identity::{ANY_CLUSTER, Identity};
 use crate::transport::addresses;
@@ -22,7 +22,7 @@ use crate::transport::dial::{self, DialError};
 use crate::transport::network::{Network, Sockets};
 use crate::transport::packets::DialConfig;
 use crate::transport::tls;
-use crate::wire::close::Close;
+use crate::wire::close::{Close, OUTSIDE_DATES};
 use crate::wire::codec::Codec;
 use crate::wire::discovery::{ANSWER_BYTES_MAX, DISCOVERY_ALPN, WaitingPeer};
 
@@ -33,11 +33,16 @@ pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 /// packet ever more rarely, and would notice a late host only after seconds.
 const ATTEMPT_INTERVAL: Duration = Duration::from_millis(500);
 
+/// Once an address has answered, silent ones have this long.
+pub(super) const FURTHER_ANSWERS: Duration = Duration::from_millis(500);
+
 /// Asks addresses with one socket and one certificate.
 #[derive(Clone)]
 pub struct Discovery {
     pub(super) asker: Asker,
-    pub(super) open: OpenQuestions,
+    /// What the last search for a cluster has left open. Otherwise a host that answers at once
+    /// would end every round before a distant member has completed its handshake.
+    pub(super) open: Arc<Mutex<Questions>>,
 }
 
 /// The part of a [`Discovery`] that each of its questions needs.
@@ -73,6 +78,22 @@ pub struct FoundMember {
 /// The answer of each address, or why there is none.
 pub type PeerAnswers = BTreeMap<String, Result<PeerAnswer, DialError>>;
 
+/// The questions that have no answer yet, at most one for each entry of a list.
+#[derive(Default)]
+pub(super) struct Questions {
+    entries: BTreeSet<String>,
+    running: JoinSet<EntryAnswer>,
+}
+
+/// What runs behind one entry of the list.
+pub(super) struct EntryAnswer {
+    pub(super) entry: String,
+    pub(super) answer: Result<PeerAnswer, DialError>,
+    /// The members at each IP address, if the entry is a name of several hosts.
+    pub(super) hosts: BTreeMap<String, FoundMember>,
+    pub(super) arrived: Instant,
+}
+
 impl FoundMember {
     /// The nodes of its cluster according to all answers. A member that has answered is at that
     /// address, even if the others still know an older one.
@@ -90,6 +111,12 @@ impl FoundMember {
         reported.extend(answered);
         reported
     }
+
+    /// The configuration of a client of its cluster.
+    pub fn into_client_config(self, credentials: Credentials) -> ClientConfig {
+        let config = ClientConfig::new(self.cluster, self.nodes, credentials);
+        ClientConfig { service: self.service, ..config }
+    }
 }
 
 impl Discovery {
@@ -102,7 +129,7 @@ impl Discovery {
             .map_err(|error| ClientError::Configuration(error.to_string()))?;
         let config = dial_config(tls, &network.entropy);
         let asker = Asker { quic: bind(network)?, config, sockets: network.sockets.clone() };
-        Ok(Discovery { asker, open: OpenQuestions::default() })
+        Ok(Discovery { asker, open: Arc::default() })
     }
 
     /// Asks all addresses at once, until the deadline. Once `patience_after` returns a time for an
@@ -119,7 +146,7 @@ impl Discovery {
 }
 
 impl Asker {
-    pub(super) async fn ask_all(
+    async fn ask_all(
         &self,
         addresses: impl IntoIterator<Item = String>,
         mut deadline: Instant,
@@ -146,7 +173,7 @@ impl Asker {
 
     /// The IP addresses of a name that may stand for several hosts, and otherwise none. One address
     /// of each family is usual for a single host.
-    pub(super) async fn hosts_behind(&self, address: &str) -> Vec<String> {
+    async fn hosts_behind(&self, address: &str) -> Vec<String> {
         let (Ok(found), Ok(local)) = (addresses::lookup(address).await, self.quic.local_addr())
         else {
             return Vec::new();
@@ -158,11 +185,7 @@ impl Asker {
     }
 
     /// Returns the result of the first attempt that ends.
-    pub(super) async fn ask(
-        &self,
-        address: &str,
-        deadline: Instant,
-    ) -> Result<PeerAnswer, DialError> {
+    async fn ask(&self, address: &str, deadline: Instant) -> Result<PeerAnswer, DialError> {
         let mut attempts = JoinSet::new();
         loop {
             attempts.spawn(self.clone().attempt(address.to_owned(), deadline));
@@ -193,6 +216,42 @@ impl Asker {
         Close::DONE.apply(&connection);
         answer
     }
+}
+
+impl Questions {
+    pub(super) fn ask(&mut self, asker: &Asker, entry: &str, deadline: Instant) {
+        if self.entries.insert(entry.to_owned()) {
+            self.running.spawn(ask_entry(asker.clone(), entry.to_owned(), deadline));
+        }
+    }
+
+    /// `None` after the deadline, and if no question is open.
+    pub(super) async fn next(&mut self, deadline: Instant) -> Option<EntryAnswer> {
+        let answer = timeout_at(deadline, self.running.join_next()).await.ok()??.ok()?;
+        self.entries.remove(&answer.entry);
+        Some(answer)
+    }
+}
+
+/// A dial takes the host that answers first, so it would hide a second cluster behind one name.
+async fn ask_entry(asker: Asker, entry: String, deadline: Instant) -> EntryAnswer {
+    let ask_hosts = async {
+        let hosts = timeout_at(deadline, asker.hosts_behind(&entry)).await.unwrap_or_default();
+        asker.ask_all(hosts, deadline, |_| Some(FURTHER_ANSWERS)).await
+    };
+    let (mut answer, answers) = tokio::join!(asker.ask(&entry, deadline), ask_hosts);
+    let mut hosts = BTreeMap::new();
+    for (address, of_host) in answers {
+        if let Ok(PeerAnswer::Member(member)) = of_host {
+            hosts.insert(address, member);
+        }
+    }
+    if let Some(member) = hosts.values().next()
+        && !matches!(answer, Ok(PeerAnswer::Member(_)))
+    {
+        answer = Ok(PeerAnswer::Member(member.clone()));
+    }
+    EntryAnswer { entry, answer, hosts, arrived: Instant::now() }
 }
 
 /// The certificate proves the ids.
@@ -248,6 +307,7 @@ pub fn describe_answers(answers: &PeerAnswers) -> Vec<String> {
 /// Why an address has given no answer, in the terms of the peers and the secret.
 pub fn describe_silence(address: &str, error: &DialError) -> String {
     match error {
+        DialError::Certificate(why) if why.contains(OUTSIDE_DATES) => format!("{address}: {why}"),
         DialError::Certificate(why) => {
             format!("{address} has another secret, or refuses this certificate ({why})")
         }
@@ -266,10 +326,12 @@ mod tests {
         let long = format!("{}: run `init`", "no cluster exists".repeat(100));
         let answers = [("h1:1", &*long), ("h2:1", "its\nvolume is missing"), ("h3:1", &*long)];
         let answers = answers.map(|(address, reason)| {
-            let terms =
-                serde_json::json!({"peers": "h1:1", "service": "", "policy": "", "restores": false});
-            let peer =
-                serde_json::json!({"address": address, "nonce": 1, "terms": terms, "reason": reason});
+            let peer = serde_json::json!({
+                "address": address,
+                "nonce": 1,
+                "terms": {"peers": "h1:1", "service": "", "policy": "", "restores": false},
+                "reason": reason,
+            });
             (address.to_owned(), Ok(PeerAnswer::Waiting(serde_json::from_value(peer).unwrap())))
         });
         assert_eq!(

@@ -7,7 +7,7 @@ use tokio::time::{Instant, sleep};
 
 use super::calls::Boxed;
 use super::cluster_search::{ClusterSearch, SeveralClusters};
-use super::discovery::{Discovery, FoundMember, PeerAnswer, PeerAnswers, describe_answers};
+use super::discovery::{Discovery, PeerAnswer, PeerAnswers, describe_answers};
 use super::{Client, ClientConfig, ClientError};
 use crate::pki::credentials::Credentials;
 use crate::pki::variables::{VariableError, Variables};
@@ -99,7 +99,7 @@ impl PeerAccess {
                             member.cluster
                         );
                     }
-                    return Ok(self.config_of(member));
+                    return Ok(member.into_client_config(self.credentials.clone()));
                 }
                 let is_over = Instant::now() + RETRY_DELAY >= deadline;
                 for (address, answer) in answers {
@@ -119,11 +119,6 @@ impl PeerAccess {
                 sleep(RETRY_DELAY).await;
             }
         })
-    }
-
-    fn config_of(&self, member: FoundMember) -> ClientConfig {
-        let config = ClientConfig::new(member.cluster, member.nodes, self.credentials.clone());
-        ClientConfig { service: member.service, ..config }
     }
 
     /// What the peers have said, if none of them is a member of an acceptable cluster.

@@ -41,10 +41,7 @@ fn hosts_wait_with_a_reason_and_then_form_grow_and_replace_a_disk() {
     let pin = format!("PAXOS_CLUSTER_ID={}", hosts.cluster_id(1));
     hosts.await_log(1, "FOUNDED A NEW CLUSTER");
     hosts.await_log(1, &pin);
-    until("doctor advises the id, and passes", || {
-        let output = hosts.run(&["doctor"]);
-        output.ok().filter(|()| output.stderr.contains(&pin))
-    });
+    until("doctor passes", || hosts.run(&["doctor"]).ok());
 
     let trust = || fs::read_to_string(hosts.folder(2).join("ca.pem")).unwrap();
     let before = trust();

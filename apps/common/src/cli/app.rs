@@ -9,14 +9,19 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Arg, ArgMatches, Command, CommandFactory, Parser};
+use paxos_net::pki::Variables;
 use tokio::time::{sleep, timeout};
 
 use crate::cli::escape::escape_error;
 use crate::cli::exit::Exit;
+use crate::cli::output::OutputFormat;
 use crate::cli::stderr;
 
 /// The placeholder for the app's name in help examples.
 const APP: &str = "{app}";
+
+/// Like `--help`, these commands work with any variables.
+const HELP_COMMANDS: [&str; 2] = ["completions", "man-pages"];
 
 /// The interval between two checks of [`poll`].
 const POLL_INTERVAL: Duration = Duration::from_millis(25);
@@ -47,7 +52,15 @@ pub(crate) fn run_parsed<L, E: Into<ExitCode>>(
     set_panic_hook();
     stderr::use_json(asks_for_json_log(&words));
     let name = command.get_name().to_owned();
-    let line = match parse(command, words).and_then(|matches| read(&matches)) {
+    let parsed = parse(command, words).and_then(|matches| {
+        // A mistyped variable comes first, because it may be the reason for a missing option.
+        let is_exempt = matches.subcommand_name().is_some_and(|name| HELP_COMMANDS.contains(&name));
+        match Variables::ENVIRONMENT.check().and(OutputFormat::of_log_variable()) {
+            Err(error) if !is_exempt => Ok(Err(error)),
+            _ => read(&matches).map(Ok),
+        }
+    });
+    let line = match parsed {
         Ok(line) => line,
         Err(error) if error.use_stderr() => {
             // With its colors, clap would also print the control characters of a wrong value.
@@ -59,7 +72,8 @@ pub(crate) fn run_parsed<L, E: Into<ExitCode>>(
             return Exit::Done.into();
         }
     };
-    let code = run(line).map(Into::into).unwrap_or_else(|error| {
+    let result = line.map_err(anyhow::Error::from).and_then(run);
+    let code = result.map(Into::into).unwrap_or_else(|error| {
         let exit = Exit::of(&error);
         // The reader closed the pipe on purpose, as `head` does. That is not worth a message.
         if exit != Exit::ClosedPipe {
@@ -73,7 +87,7 @@ pub(crate) fn run_parsed<L, E: Into<ExitCode>>(
 
 /// Reads `--log` before clap does, because an error in the command line needs its format too.
 fn asks_for_json_log(words: &[OsString]) -> bool {
-    let mut format = env::var_os("PAXOS_LOG_FORMAT");
+    let mut format = None;
     let mut words = words.iter().take_while(|word| *word != "--");
     while let Some(word) = words.next() {
         if word == "--log" {
@@ -82,7 +96,10 @@ fn asks_for_json_log(words: &[OsString]) -> bool {
             format = Some(value.into());
         }
     }
-    format.is_some_and(|format| format == "json")
+    match format {
+        Some(format) => format == "json",
+        None => OutputFormat::of_log_variable() == Ok(OutputFormat::Json),
+    }
 }
 
 /// The default hook would block if stderr is a full pipe.
@@ -110,7 +127,8 @@ fn parse(command: Command, words: Vec<OsString>) -> Result<ArgMatches, clap::Err
     without_empty_variables(command).try_get_matches_from(words)
 }
 
-/// An empty variable counts as not set, as in a file of variables that is not filled in.
+/// The options of a user's program may have variables that clap reads. Like ours, they count as not
+/// set if they are empty, as in a file of variables that is not filled in.
 fn without_empty_variables(command: Command) -> Command {
     let is_empty =
         |arg: &Arg| arg.get_env().and_then(std::env::var_os).is_some_and(|value| value.is_empty());

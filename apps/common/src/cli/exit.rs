@@ -11,6 +11,7 @@ use paxos_core::membership::MembershipError;
 use paxos_net::certs::CertsError;
 use paxos_net::client::{ClientError, WatchError};
 use paxos_net::credentials::CredentialsError;
+use paxos_net::pki::VariableError;
 use thiserror::Error;
 
 /// How a process ends.
@@ -146,7 +147,10 @@ fn exit_of_cause(cause: &(dyn std::error::Error + 'static)) -> Option<Exit> {
     if let Some(code) = code.or_else(|| cause.downcast_ref().map(Failure::exit_code)) {
         return Some(Exit::of_code(code));
     }
-    if cause.is::<ClusterFileError>() || cause.is::<CredentialsError>() || cause.is::<CertsError>()
+    if cause.is::<ClusterFileError>()
+        || cause.is::<CredentialsError>()
+        || cause.is::<CertsError>()
+        || cause.is::<VariableError>()
     {
         return Some(Exit::Configuration);
     }

@@ -7,8 +7,10 @@ use tracing_subscriber::EnvFilter;
 use crate::cli::output::{Output, OutputFormat};
 use crate::cli::stderr::{self, Stderr};
 
-/// Every command prints the warnings about the certificate of the user, and about a second cluster.
-const ALWAYS: &str = "paxos_app::options=warn,paxos_net::client::peer_access=warn";
+/// Every command prints the warnings about the certificate of the user, a second cluster, and a
+/// backup from the future.
+const ALWAYS: &str =
+    "paxos_app::options=warn,paxos_net::client::peer_access=warn,paxos_actors::restore=warn";
 
 /// Starts logging. `RUST_LOG` sets the filter. Without it, `--quiet` and `--verbose` do, and
 /// `default_level` applies if neither is given.

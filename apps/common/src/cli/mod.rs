@@ -16,3 +16,4 @@ pub mod stderr;
 pub(crate) mod system;
 pub mod timeline;
 pub mod timestamp;
+pub(crate) mod variables;

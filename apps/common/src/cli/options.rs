@@ -1,12 +1,12 @@
 //! Options that select a cluster, a client certificate and a read guarantee.
 
-use std::ffi::OsString;
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 use std::time::{Duration, SystemTime};
 
 use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
+use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args, Command, FromArgMatches};
 use paxos_actors::bootstrap::DATA;
@@ -15,6 +15,8 @@ use paxos_actors::{ClusterFile, NodeBuilder, NodeConfig, StartError};
 use paxos_core::{NodeId, ReadLevel, Slot, StateMachine, parse_duration};
 use paxos_net::client::{Client, ClientConfig, ClientError, ClientOf, ReadSource};
 use paxos_net::credentials::Credentials;
+use paxos_net::internal::ClusterSearch;
+use paxos_net::pki::VariableError;
 use paxos_net::protocol::Refused;
 use serde::Serialize;
 
@@ -22,7 +24,7 @@ use crate::cli::app::block_on;
 use crate::cli::exit::{Exit, Fault, of_call};
 use crate::cli::outage::with_stuck_service;
 use crate::cli::output::Output;
-use crate::cli::peers;
+use crate::cli::{peers, variables};
 
 #[doc(hidden)]
 pub use crate::compat::in_options::*;
@@ -37,10 +39,6 @@ pub const CLIENT_FOLDER: &str = "client";
 
 /// The folder of the admin's certificate beside the cluster file.
 const ADMIN_FOLDER: &str = "admin";
-
-/// The variables that describe the node of this host. They do not apply to the nodes of a demo.
-pub(crate) const NODE_VARIABLES: [&str; 5] =
-    [peers::PEERS_VARIABLE, "PAXOS_NODE_FOLDER", "PAXOS_DATA_DIR", "PAXOS_BIND", "PAXOS_HTTP"];
 
 /// The service of this program.
 static SERVICE: OnceLock<&str> = OnceLock::new();
@@ -58,42 +56,93 @@ pub struct ClusterOption {
     /// peers if that variable is set, else ./cluster.toml]
     #[arg(long, value_name = "FILE")]
     pub cluster: Option<PathBuf>,
-
-    /// The file without `--cluster`. It is an option of its own, because some commands start their
-    /// own nodes unless `--cluster` is given.
-    #[arg(long, hide = true, env = "PAXOS_CLUSTER", default_value = CLUSTER_FILE)]
-    default_cluster: OsString,
 }
 
 impl ClusterOption {
     /// The path from `--cluster`, else from `PAXOS_CLUSTER`, else `cluster.toml`.
     pub fn path(&self) -> PathBuf {
-        let default = if self.default_cluster.is_empty() {
-            CLUSTER_FILE.into()
-        } else {
-            self.default_cluster.clone().into()
-        };
-        self.cluster.clone().unwrap_or(default)
+        let named = self.cluster.clone().or_else(|| variables::path("PAXOS_CLUSTER"));
+        named.unwrap_or_else(|| CLUSTER_FILE.into())
     }
 
-    /// Whether `PAXOS_PEERS` names the cluster. It takes precedence over `PAXOS_CLUSTER`, which
-    /// packages and images set. Commands that start their own nodes need `--cluster peers`.
+    /// Whether `PAXOS_PEERS` names the cluster. Commands that start their own nodes need
+    /// `--cluster peers`.
     pub(crate) fn uses_peers(&self) -> bool {
         self.cluster.as_ref().is_none_or(|path| path.as_os_str() == "peers") && peers::has_peers()
     }
+
+    /// Fails if the variables name two clusters, and `--cluster` does not choose. Otherwise a
+    /// command for a test cluster could reach production. `serve` needs no such check, because
+    /// `--node` chooses.
+    pub(crate) fn check_one_cluster(&self) -> Result<(), VariableError> {
+        let file = variables::path("PAXOS_CLUSTER").filter(|file| !is_of_package(file));
+        match file {
+            Some(file) if self.cluster.is_none() && peers::has_peers() => {
+                let reason = format!(
+                    "PAXOS_PEERS is set too, and may lead to another cluster. Unset one of them, \
+                     or choose with `--cluster peers` or `--cluster {}`",
+                    file.display()
+                );
+                Err(VariableError::new("PAXOS_CLUSTER", reason))
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+/// Units and images set `/etc/paxos*/cluster.toml` for hosts without a list of peers.
+fn is_of_package(file: &Path) -> bool {
+    let Some(folder) = file.parent().filter(|_| file.ends_with(CLUSTER_FILE)) else { return false };
+    folder.parent() == Some(Path::new("/etc"))
+        && folder.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b"paxos"))
 }
 
 /// The options of every command that reads the folder of a node on this machine.
-#[derive(Args, Debug)]
+#[derive(Debug)]
 pub struct NodeOptions {
-    /// The number of the node, as in the cluster file
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
-    #[arg(env = "PAXOS_NODE", default_value = peers::own_node())]
-    #[arg(required = peers::own_node().is_none())]
+    /// The number of the node, as in the cluster file.
     pub node: u64,
+    files: NodeFiles,
+}
+
+/// [`NodeOptions`] as they are typed.
+#[derive(Args)]
+struct NodeArguments {
+    /// The number of the node, as in the cluster file [env: PAXOS_NODE] [default with PAXOS_PEERS:
+    /// the node in PAXOS_DIR]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
+    node: Option<u64>,
 
     #[command(flatten)]
     files: NodeFiles,
+}
+
+impl FromArgMatches for NodeOptions {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
+        let NodeArguments { node, files } = NodeArguments::from_arg_matches(matches)?;
+        let invalid = |error| clap::Error::raw(ErrorKind::InvalidValue, format!("{error}\n"));
+        let named = if node.is_some() { node } else { variables::node().map_err(invalid)? };
+        let node = named.or_else(peers::own_node).ok_or_else(|| {
+            let text = "name the node with --node <N>, or with PAXOS_NODE\n";
+            clap::Error::raw(ErrorKind::MissingRequiredArgument, text)
+        })?;
+        Ok(NodeOptions { node, files })
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        *self = Self::from_arg_matches(matches)?;
+        Ok(())
+    }
+}
+
+impl Args for NodeOptions {
+    fn augment_args(command: Command) -> Command {
+        NodeArguments::augment_args(command)
+    }
+
+    fn augment_args_for_update(command: Command) -> Command {
+        NodeArguments::augment_args_for_update(command)
+    }
 }
 
 /// Where a node has its files.
@@ -102,25 +151,36 @@ pub(crate) struct NodeFiles {
     #[command(flatten)]
     at: ClusterOption,
 
-    /// The node's folder [default: node-N/ beside the cluster file]
-    #[arg(long, value_name = "DIR", env = "PAXOS_NODE_FOLDER")]
+    /// The node's folder [env: PAXOS_NODE_FOLDER] [default: node-N/ beside the cluster file]
+    #[arg(long, value_name = "DIR")]
     identity: Option<PathBuf>,
 
-    /// The node's data directory; move it there first [default: data/ in the node's folder]
-    #[arg(long, value_name = "DIR", env = "PAXOS_DATA_DIR")]
+    /// The node's data directory; move it there first [env: PAXOS_DATA_DIR] [default: data/ in
+    /// PAXOS_DIR, else in the node's folder]
+    #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
 }
 
 impl NodeFiles {
     /// The options of the node with this number in the cluster file, even with `PAXOS_PEERS`.
     pub(crate) fn of_node(&self, node: u64) -> NodeOptions {
-        let at = ClusterOption { cluster: Some(self.cluster_path()), ..self.at.clone() };
+        let at = ClusterOption { cluster: Some(self.cluster_path()) };
         NodeOptions { node, files: NodeFiles { at, ..self.clone() } }
     }
 
     /// Gives a node the data directory of these options, if they name one.
     pub(crate) fn with_data_dir<S: StateMachine>(&self, node: NodeBuilder<S>) -> NodeBuilder<S> {
-        self.data_dir.iter().fold(node, NodeBuilder::data_dir)
+        self.data_dir().into_iter().fold(node, NodeBuilder::data_dir)
+    }
+
+    /// The data directory that the option or a variable names.
+    pub(crate) fn data_dir(&self) -> Option<PathBuf> {
+        self.data_dir.clone().or_else(variables::data_dir)
+    }
+
+    /// The folder that the option or its variable names.
+    fn folder(&self) -> Option<PathBuf> {
+        self.identity.clone().or_else(|| variables::path("PAXOS_NODE_FOLDER"))
     }
 
     /// The path of the cluster file.
@@ -139,13 +199,13 @@ impl NodeOptions {
     /// # Errors
     /// If the cluster file is missing or invalid, or does not contain the node.
     pub fn config(&self) -> Result<NodeConfig, StartError> {
-        let folder = self.files.identity.clone().or_else(|| self.folder_of_peer());
+        let folder = self.files.folder().or_else(|| self.folder_of_peer());
         NodeConfig::load(&self.cluster_path(), NodeId(self.node), folder)
     }
 
     /// The data directory of the node with this configuration.
     pub fn data_dir(&self, config: &NodeConfig) -> PathBuf {
-        self.files.data_dir.clone().unwrap_or_else(|| config.folder.join(DATA))
+        self.files.data_dir().unwrap_or_else(|| config.folder.join(DATA))
     }
 
     /// The path of the cluster file.
@@ -161,10 +221,10 @@ impl NodeOptions {
 
     /// These options as a part of a command line.
     pub(crate) fn words(&self) -> String {
-        let NodeFiles { at, identity, data_dir } = &self.files;
-        let mut words = format!("--cluster {} --node {}", at.path().display(), self.node);
-        words.extend(identity.iter().map(|path| format!(" --identity {}", path.display())));
-        words.extend(data_dir.iter().map(|path| format!(" --data-dir {}", path.display())));
+        let files = &self.files;
+        let mut words = format!("--cluster {} --node {}", files.at.path().display(), self.node);
+        words.extend(files.folder().map(|path| format!(" --identity {}", path.display())));
+        words.extend(files.data_dir().map(|path| format!(" --data-dir {}", path.display())));
         words
     }
 }
@@ -269,6 +329,7 @@ impl Common {
     /// # Errors
     /// If one of the files or variables is missing or invalid, or if no member answers in time.
     pub fn client_config(&self) -> anyhow::Result<ClientConfig> {
+        self.at.check_one_cluster()?;
         let mut config = if self.uses_peers() {
             peers::client_config(self.identity.as_deref(), self.timeout)?
         } else {
@@ -284,6 +345,13 @@ impl Common {
     /// Whether `PAXOS_PEERS` names the cluster, so that there is no cluster file.
     pub(crate) fn uses_peers(&self) -> bool {
         self.at.uses_peers()
+    }
+
+    /// Waits for the answers of all listed peers; `None` with a cluster file.
+    pub(crate) fn search_all_peers(&self) -> anyhow::Result<Option<ClusterSearch>> {
+        self.at.check_one_cluster()?;
+        let search = || peers::search_all(self.identity.as_deref(), self.timeout);
+        self.uses_peers().then(search).transpose()
     }
 
     /// The cluster file. With `PAXOS_PEERS`, it has the present members and default settings.
@@ -537,6 +605,17 @@ mod tests {
         let common = |line: &[&str]| Line::try_parse_from(line).unwrap().common;
         assert_eq!(common(&["x"]).timeout_round_trips(), ClientConfig::TIMEOUT_ROUND_TRIPS);
         assert_eq!(common(&["x", "--timeout", "5s"]).timeout_round_trips(), 0);
+    }
+
+    #[test]
+    fn only_the_cluster_file_of_a_package_may_stand_beside_peers() {
+        for file in ["/etc/paxos/cluster.toml", "/etc/paxos-lock/cluster.toml"] {
+            assert!(is_of_package(Path::new(file)), "{file}");
+        }
+        for file in ["/etc/paxos/dev/cluster.toml", "/etc/paxos/dev.toml", "etc/paxos/cluster.toml"]
+        {
+            assert!(!is_of_package(Path::new(file)), "{file}");
+        }
     }
 
     #[test]

@@ -6,6 +6,7 @@ use std::thread;
 
 use clap::{ArgAction, Args, ValueEnum};
 use paxos_actors::http::Versioned;
+use paxos_net::pki::{VariableError, Variables};
 use serde::Serialize;
 
 use crate::cli::escape::{escape_json, escape_text};
@@ -27,9 +28,10 @@ pub struct Output {
     #[arg(short, long, global = true, help_heading = "Output", conflicts_with = "verbose")]
     pub quiet: bool,
 
-    /// Format of the log on stderr: text, or JSON with one object per line
-    #[arg(long, value_enum, value_name = "text|json", default_value = "text")]
-    #[arg(env = "PAXOS_LOG_FORMAT")]
+    /// Format of the log on stderr: text, or JSON with one object per line [env: PAXOS_LOG_FORMAT]
+    /// [default: text]
+    #[arg(long, value_enum, value_name = "text|json")]
+    #[arg(default_value = default_log_format(), hide_default_value = true)]
     #[arg(hide_possible_values = true, global = true, help_heading = "Output")]
     pub log: OutputFormat,
 
@@ -46,6 +48,20 @@ pub enum OutputFormat {
     Text,
     /// For programs: one JSON object per line.
     Json,
+}
+
+impl OutputFormat {
+    /// The default of `--log`.
+    pub(crate) fn of_log_variable() -> Result<Self, VariableError> {
+        let name = "PAXOS_LOG_FORMAT";
+        let Some(text) = Variables::ENVIRONMENT.text(name) else { return Ok(OutputFormat::Text) };
+        Self::from_str(&text, true).map_err(|_| VariableError::new(name, "write text or json"))
+    }
+}
+
+/// The check of the variables before each command reports an invalid value.
+fn default_log_format() -> &'static str {
+    if OutputFormat::of_log_variable() == Ok(OutputFormat::Json) { "json" } else { "text" }
 }
 
 impl Output {

@@ -4,39 +4,38 @@
 //! with one of a user's program.
 
 use std::path::{Path, PathBuf};
-use std::sync::{LazyLock, OnceLock};
+use std::sync::OnceLock;
 use std::thread;
 use std::time::Duration;
 
 use paxos_net::client::{ClientConfig, ClientError, PeerAccess};
+use paxos_net::internal::{ClusterSearch, Discovery};
 use paxos_net::pki::Variables;
 use paxos_net::{Credentials, IdentityRole, Network};
+use tokio::time::Instant;
 
 use crate::cli::app::block_on;
-
-pub(crate) const PEERS_VARIABLE: &str = "PAXOS_PEERS";
+use crate::cli::variables;
 
 /// A process keeps the first cluster that it has found.
 static DISCOVERED: OnceLock<ClientConfig> = OnceLock::new();
 
 /// Whether the environment has a list of peers.
 pub(crate) fn has_peers() -> bool {
-    Variables::ENVIRONMENT.text(PEERS_VARIABLE).is_some()
+    Variables::ENVIRONMENT.text("PAXOS_PEERS").is_some()
 }
 
 /// The folder of the node of this host, if that has a list of peers.
 pub(crate) fn own_folder() -> Option<PathBuf> {
-    Variables::ENVIRONMENT.text("PAXOS_DIR").filter(|_| has_peers()).map(PathBuf::from)
+    variables::path("PAXOS_DIR").filter(|_| has_peers())
 }
 
 /// The number of that node, once it has a cluster.
-pub(crate) fn own_node() -> Option<&'static str> {
-    static NUMBER: LazyLock<Option<String>> =
-        LazyLock::new(|| match Credentials::load(&own_folder()?).ok()?.identity().role {
-            IdentityRole::Peer(node) if node.0 > 0 => Some(node.0.to_string()),
-            _ => None,
-        });
-    NUMBER.as_deref()
+pub(crate) fn own_node() -> Option<u64> {
+    match Credentials::load(&own_folder()?).ok()?.identity().role {
+        IdentityRole::Peer(node) if node.0 > 0 => Some(node.0),
+        _ => None,
+    }
 }
 
 /// The list and the credentials in the variables. The certificate in the folder `identity` takes
@@ -69,4 +68,21 @@ pub(crate) fn client_config(
         thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
     })?;
     Ok(DISCOVERED.get_or_init(|| found).clone())
+}
+
+/// Asks all peers, and waits for each of them. [`client_config`] then uses the cluster that this
+/// search has chosen.
+pub(crate) fn search_all(
+    identity: Option<&Path>,
+    timeout: Duration,
+) -> anyhow::Result<ClusterSearch> {
+    let PeerAccess { peers, credentials, cluster, .. } = access(identity)?;
+    let search = block_on(async {
+        let discovery = Discovery::new(&credentials, &Network::default())?;
+        Ok(discovery.find_all_clusters(&peers, cluster, Instant::now() + timeout).await)
+    })?;
+    if let Ok(Some(member)) = &search.found {
+        DISCOVERED.get_or_init(|| member.clone().into_client_config(credentials));
+    }
+    Ok(search)
 }

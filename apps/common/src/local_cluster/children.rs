@@ -14,6 +14,7 @@ use paxos_actors::{InitOptions, Preset, node_folder};
 use paxos_core::{NodeId, StateMachine};
 use paxos_net::client::{Client, ClientConfig, ClusterStatus};
 use paxos_net::credentials::Credentials;
+use paxos_net::internal::VARIABLE_NAMES;
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 use tokio::io::{AsyncBufReadExt, BufReader, Lines};
@@ -24,8 +25,10 @@ use tokio::time::timeout;
 
 use crate::cli::app::poll;
 use crate::cli::options::CLIENT_FOLDER;
-use crate::cli::options::NODE_VARIABLES;
 use crate::local_cluster::ports::free_addresses;
+
+/// The nodes inherit only these variables. The others describe the node of this host.
+const INHERITED: [&str; 2] = ["PAXOS_LOG_FORMAT", "PAXOS_PADDED_COMMANDS"];
 
 /// Time limit for a node to become ready.
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
@@ -307,7 +310,7 @@ impl Children {
     fn spawn(&self, node: NodeId) -> anyhow::Result<Child> {
         let log = OpenOptions::new().create(true).append(true).open(self.log_path(node))?;
         let mut command = Command::new(&self.program);
-        for name in NODE_VARIABLES {
+        for name in VARIABLE_NAMES.iter().filter(|name| !INHERITED.contains(name)) {
             command.env_remove(name);
         }
         command

@@ -218,6 +218,14 @@ impl CertsCommand {
     /// # Errors
     /// If a file is missing or invalid, or if a certificate exists already.
     pub fn run(&self, output: &Output) -> anyhow::Result<Exit> {
+        if let Action::New { at, .. }
+        | Action::Renew { at, .. }
+        | Action::Revoke { at, .. }
+        | Action::ReplaceCa { at }
+        | Action::RetireCa { at } = &self.action
+        {
+            at.check_one_cluster()?;
+        }
         match &self.action {
             Action::Show { common } => show(common, output)?,
             Action::New { kind, name, validity, names, at } if at.uses_peers() => {

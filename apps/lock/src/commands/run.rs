@@ -16,6 +16,7 @@ use paxos_app::exit::{Exit, Fault};
 use paxos_app::options::Common;
 use paxos_app::output::{Output, OutputFormat};
 use paxos_app::stderr;
+use paxos_net::pki::Variables;
 use rustix::process::{Signal, geteuid};
 use signal_hook::low_level::emulate_default_handler;
 use tokio::sync::mpsc::Receiver;
@@ -321,7 +322,7 @@ impl RunOptions {
 
     /// The command with its environment.
     fn job(&self, guard: &Guard, control_group: Option<ControlGroup>) -> JobSpec {
-        let held = env::var(HELD).unwrap_or_default();
+        let held = Variables::ENVIRONMENT.text(HELD).unwrap_or_default();
         let held = format!("{held} {}/{}", guard.session(), self.lock.name);
         let variables = vec![
             (HELD, held.trim_start().to_owned()),

@@ -1,7 +1,6 @@
 //! Functions that several commands share: lock names, clients, and exit codes of errors.
 
 use std::convert::Infallible;
-use std::env;
 use std::future::pending;
 use std::io::{IsTerminal, stderr};
 use std::time::Duration;
@@ -10,6 +9,7 @@ use paxos_actors::client::ReadLevel;
 use paxos_app::exit::{Exit, Fault};
 use paxos_app::options::Common;
 use paxos_app::output::Output;
+use paxos_net::pki::Variables;
 use tokio::time::{sleep, timeout};
 
 use lock::locks::is_name;
@@ -56,7 +56,7 @@ pub async fn check_wait_ends(
     name: &str,
     options: AcquireOptions,
 ) -> anyhow::Result<()> {
-    let held = env::var(HELD).unwrap_or_default();
+    let held = Variables::ENVIRONMENT.text(HELD).unwrap_or_default();
     let sessions = held.split(' ').filter_map(|entry| entry.strip_suffix(name)?.strip_suffix('/'));
     let sessions: Vec<LockSession> = sessions.filter_map(|session| session.parse().ok()).collect();
     if matches!(options.wait, Wait::No | Wait::For(_)) || sessions.is_empty() {

@@ -10,13 +10,13 @@ use std::sync::Arc;
 
 use anyhow::Context;
 use clap::Args;
-use clap::builder::BoolishValueParser;
 use paxos_actors::database::DatabaseError;
 use paxos_actors::{
     CLUSTER_FILE, ClusterFile, Failure, InitOptions, NodeConfig, NodeHandle, Preset, StartError,
     node_folder,
 };
 use paxos_core::{NodeId, StateMachine};
+use paxos_net::pki::{VariableError, Variables};
 use paxos_net::protocol::PeerRefusal;
 use serde::Serialize;
 use tokio::task::JoinSet;
@@ -52,8 +52,8 @@ pub(crate) struct DevCommand {
     port: Option<u16>,
 
     /// Exit when a command fails, instead of restarting the nodes until they drop it. The nodes
-    /// then run in this process, as a debugger needs
-    #[arg(long, value_parser = BoolishValueParser::new(), env = "PAXOS_NEVER_DROP")]
+    /// then run in this process, as a debugger needs [env: PAXOS_NEVER_DROP]
+    #[arg(long)]
     never_drop: bool,
 
     /// The id of the process that restarts this one.
@@ -77,8 +77,8 @@ struct DevNode {
 
 impl DevCommand {
     /// Whether the arguments ask for [`run_with_restarts`](Self::run_with_restarts).
-    pub(crate) fn wants_restarts(&self) -> bool {
-        !self.never_drop && self.child_of.is_none()
+    pub(crate) fn wants_restarts(&self) -> Result<bool, VariableError> {
+        Ok(!self.never_drops()? && self.child_of.is_none())
     }
 
     /// Runs the cluster in a child, which gets the command line of this process.
@@ -102,6 +102,7 @@ impl DevCommand {
             self.add_http(paxos_actors::init::<S>(&options)?)?;
         }
         let configs = self.configs()?;
+        let never_drops = self.never_drops()?;
         let runtime = actix_rt::System::new();
         let (nodes, signals) = runtime.block_on(async {
             let mut nodes = Vec::new();
@@ -109,12 +110,16 @@ impl DevCommand {
             for config in configs {
                 let id = config.node;
                 let node = setup.node(config);
-                let node = if self.never_drop { node.never_drop() } else { node };
+                let node = if never_drops { node.never_drop() } else { node };
                 nodes.push(node.spawn().await.map_err(|error| self.on_start_error(id, error))?);
             }
             anyhow::Ok((nodes, signals))
         })?;
         runtime.block_on(self.serve(&nodes, &setup.tasks, signals, output))
+    }
+
+    fn never_drops(&self) -> Result<bool, VariableError> {
+        Ok(self.never_drop || Variables::ENVIRONMENT.flag("PAXOS_NEVER_DROP")? == Some(true))
     }
 
     /// Whether the folder is missing or empty. The nodes of any other cluster may run elsewhere,

@@ -10,29 +10,42 @@ use paxos_actors::log::{LockError, OpenError, Snapshots};
 use paxos_actors::{ClusterFile, NodeConfig, StartError};
 use paxos_core::{Membership, NodeId};
 use paxos_net::Credentials;
+use paxos_net::pki::VariableError;
 
 use super::findings::{Check, Problem};
 use crate::cli::output::Output;
+use crate::cli::variables;
 
 /// Where `serve` finds its files. `--identity` names the client here, so the folder of the node has
 /// another option.
 #[derive(Args, Debug)]
 pub(super) struct LocalFiles {
-    /// The node of this host [default: all nodes with a folder beside the cluster file]
+    /// The node of this host [env: PAXOS_NODE] [default: all nodes with a folder beside the
+    /// cluster file]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
-    #[arg(env = "PAXOS_NODE")]
     node: Option<u64>,
 
-    /// That node's folder, as in `serve --identity` [default: node-N/ beside the cluster file]
-    #[arg(long, value_name = "DIR", env = "PAXOS_NODE_FOLDER")]
+    /// That node's folder, as in `serve --identity` [env: PAXOS_NODE_FOLDER] [default: node-N/
+    /// beside the cluster file]
+    #[arg(long, value_name = "DIR")]
     node_folder: Option<PathBuf>,
 
-    /// That node's data directory [default: data/ in the node's folder]
-    #[arg(long, value_name = "DIR", env = "PAXOS_DATA_DIR")]
+    /// That node's data directory [env: PAXOS_DATA_DIR] [default: data/ in PAXOS_DIR, else in the
+    /// node's folder]
+    #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
 }
 
 impl LocalFiles {
+    /// These options, with the variables in the place of missing ones.
+    pub(super) fn with_variables(&self) -> Result<Self, VariableError> {
+        Ok(LocalFiles {
+            node: if self.node.is_some() { self.node } else { variables::node()? },
+            node_folder: self.node_folder.clone().or_else(|| variables::path("PAXOS_NODE_FOLDER")),
+            data_dir: self.data_dir.clone().or_else(variables::data_dir),
+        })
+    }
+
     /// The nodes whose files may be on this host.
     pub(super) fn nodes(&self, cluster: &ClusterFile, output: &Output) -> Vec<NodeId> {
         match self.node {

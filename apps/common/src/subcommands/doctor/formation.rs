@@ -1,14 +1,81 @@
-//! Checks what the nodes with a list of peers would do after the loss of their disks.
+//! Checks where the lists of peers lead.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use paxos_core::internal::{is_forming, works_without_listed};
-use paxos_core::{ClusterId, MemberRole, Membership, NodeId};
+use paxos_core::internal::is_forming;
+use paxos_core::{MemberRole, Membership, NodeId};
 use paxos_net::NodeDetails;
+use paxos_net::internal::{ClusterSearch, PeerAnswer, PeerAnswers};
 use paxos_net::wire::PeerList;
 
 use super::findings::{Check, Problem};
 use crate::subcommands::quorums::node_list;
+
+/// One problem for each cluster, if the listed addresses lead to more than one.
+pub(super) fn several_clusters(search: &ClusterSearch) -> Vec<Problem> {
+    let Some(several) = &search.several else { return Vec::new() };
+    let chosen = search.found.iter().flatten().next().map(|member| member.cluster);
+    let count = several.addresses().len();
+    let mut problems = Vec::new();
+    for (cluster, addresses) in several.addresses() {
+        let remedy = match chosen {
+            Some(chosen) if chosen == *cluster => "Commands use this one",
+            Some(_) => "Stop its hosts, or take them off the list",
+            None => "Keep one of them: stop the hosts of the others, or take those off the list",
+        };
+        let text = format!(
+            "PAXOS_PEERS leads to {count} clusters, and {cluster} answers at {}. {remedy}",
+            addresses.join(" and ")
+        );
+        problems.push(Problem::new(Check::Address, None, text));
+    }
+    problems
+}
+
+/// What an operator should know, although the cluster works. `answers` are those of the addresses
+/// in the list of this command.
+pub(super) fn advice(
+    membership: &Membership,
+    details: &BTreeMap<NodeId, NodeDetails>,
+    answers: &PeerAnswers,
+) -> Vec<String> {
+    let mut lines = Vec::new();
+    let lists = lists(details);
+    if lists.len() > 1 {
+        let each = lists.iter().map(|(list, nodes)| format!("{list} on {}", node_list(nodes)));
+        lines.push(format!(
+            "give all hosts the same PAXOS_PEERS for their next start: it is {}",
+            each.collect::<Vec<_>>().join(", and ")
+        ));
+    }
+    let of_nodes = lists.keys().flat_map(|list| list.addresses());
+    let listed: BTreeSet<_> = of_nodes.chain(answers.keys()).collect();
+    for (node, member) in membership.members.iter().filter(|_| !is_forming(membership)) {
+        let is_listed = listed.iter().any(|address| PeerList::is_same(address, &member.address));
+        if member.role == MemberRole::Learner && is_listed {
+            lines.push(format!(
+                "node {0} is a listed peer, but does not vote. Once it has caught up, run `members \
+                 promote {0}`",
+                node.0
+            ));
+        }
+    }
+    for address in listed {
+        if membership.members.values().any(|member| PeerList::is_same(address, &member.address)) {
+            continue;
+        }
+        let remedy = match answers.get(address) {
+            // A member that has moved and a node of another cluster are problems of their own.
+            Some(Ok(PeerAnswer::Member(_))) => continue,
+            Some(Ok(PeerAnswer::Waiting(_))) => {
+                format!("its host waits for `members add {address}`")
+            }
+            _ => "start its host, or take it off the list".to_owned(),
+        };
+        lines.push(format!("PAXOS_PEERS has {address}, which is no member: {remedy}"));
+    }
+    lines
+}
 
 /// The nodes with each list.
 fn lists(details: &BTreeMap<NodeId, NodeDetails>) -> BTreeMap<&PeerList, Vec<NodeId>> {
@@ -19,72 +86,4 @@ fn lists(details: &BTreeMap<NodeId, NodeDetails>) -> BTreeMap<&PeerList, Vec<Nod
         }
     }
     lists
-}
-
-/// The lists that lack a peer in some quorum.
-pub(super) fn short_lists(
-    membership: &Membership,
-    details: &BTreeMap<NodeId, NodeDetails>,
-) -> Vec<Problem> {
-    let mut problems = Vec::new();
-    for (list, nodes) in lists(details) {
-        if works_without_listed(membership, |address| list.contains(address)) {
-            let text = format!(
-                "PAXOS_PEERS of {} is {list}, and the cluster could work without all of these. \
-                 With empty disks, they could found a second one: list the present voters",
-                node_list(&nodes)
-            );
-            problems.push(Problem::new(Check::Settings, None, text));
-        }
-    }
-    problems
-}
-
-/// What an operator should know, although the cluster works.
-pub(super) fn advice(
-    cluster: ClusterId,
-    membership: &Membership,
-    details: &BTreeMap<NodeId, NodeDetails>,
-) -> Vec<String> {
-    let mut lines = Vec::new();
-    let is_unpinned =
-        |details: &NodeDetails| details.formation.as_ref().is_some_and(|own| !own.is_pinned);
-    let unpinned: Vec<_> =
-        details.keys().copied().filter(|node| is_unpinned(&details[node])).collect();
-    if !unpinned.is_empty() && !is_forming(membership) {
-        lines.push(format!(
-            "set PAXOS_CLUSTER_ID={cluster} for {}. Without it, the hosts found a new, empty \
-             cluster if all their disks are lost or not mounted",
-            node_list(&unpinned)
-        ));
-    }
-    let lists = lists(details);
-    if lists.len() > 1 {
-        let each = lists.iter().map(|(list, nodes)| format!("{list} on {}", node_list(nodes)));
-        lines.push(format!(
-            "give all hosts the same PAXOS_PEERS: it is {}",
-            each.collect::<Vec<_>>().join(", and ")
-        ));
-    }
-    let is_listed = |address: &str| lists.keys().any(|list| list.contains(address));
-    for (node, member) in membership.members.iter().filter(|_| !is_forming(membership)) {
-        if member.role == MemberRole::Learner && is_listed(&member.address) {
-            lines.push(format!(
-                "node {0} is a listed peer, but does not vote. If its log names no reason, run \
-                 `members promote {0}`",
-                node.0
-            ));
-        }
-    }
-    let members =
-        membership.members.values().filter_map(|member| PeerList::normalise(&member.address).ok());
-    let members: BTreeSet<_> = members.collect();
-    let listed: BTreeSet<_> = lists.keys().flat_map(|list| list.addresses()).collect();
-    for address in listed.into_iter().filter(|address| !members.contains(*address)) {
-        lines.push(format!(
-            "PAXOS_PEERS has {address}, which is no member: start its host, record its move with \
-             `members move`, or take it off the list"
-        ));
-    }
-    lines
 }

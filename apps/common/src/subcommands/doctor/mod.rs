@@ -20,6 +20,7 @@ use paxos_actors::ClusterFile;
 use paxos_core::{FrameworkVersion, Membership, NodeId, StateMachine};
 use paxos_net::Symptom;
 use paxos_net::client::{Client, ClientConfig, ClientError, ClusterHealth};
+use paxos_net::internal::PeerAnswers;
 use paxos_net::protocol::ChangeRecord;
 use tokio::task::JoinSet;
 
@@ -68,14 +69,8 @@ impl DoctorCommand {
     /// # Errors
     /// If the cluster file is missing or invalid.
     pub fn run<S: StateMachine>(&self, output: &Output) -> anyhow::Result<Exit> {
-        let cluster = self.common.cluster_file()?.with_default_service(S::NAME);
-        let problems = if cluster.service == S::NAME {
-            self.problems(&cluster, output)
-        } else {
-            let runs = cluster.service;
-            let wanted = S::NAME.to_owned();
-            vec![Problem::new(Check::Service, None, ClientError::OtherService { runs, wanted })]
-        };
+        let files = self.files.with_variables()?;
+        let problems = DoctorCommand { files, common: self.common.clone() }.examine::<S>(output)?;
         for problem in &problems {
             output.result(problem, problem)?;
         }
@@ -92,7 +87,33 @@ impl DoctorCommand {
         Ok(Exit::CheckFailed)
     }
 
-    fn problems(&self, cluster: &ClusterFile, output: &Output) -> Vec<Problem> {
+    fn examine<S: StateMachine>(&self, output: &Output) -> anyhow::Result<Vec<Problem>> {
+        let search = self.common.search_all_peers()?;
+        let mut problems: Vec<_> = search.iter().flat_map(formation::several_clusters).collect();
+        let has_chosen = search.as_ref().is_some_and(|search| matches!(search.found, Ok(Some(_))));
+        if !problems.is_empty() && !has_chosen {
+            return Ok(problems);
+        }
+        let listed = search.map(|search| search.answers).unwrap_or_default();
+        let cluster = self.common.cluster_file()?.with_default_service(S::NAME);
+        if cluster.service == S::NAME {
+            problems.extend(self.problems(&cluster, &listed, output));
+        } else {
+            let runs = cluster.service;
+            let wanted = S::NAME.to_owned();
+            let error = ClientError::OtherService { runs, wanted };
+            problems.push(Problem::new(Check::Service, None, error));
+        }
+        Ok(problems)
+    }
+
+    /// `listed` has the answers of the addresses in `PAXOS_PEERS`.
+    fn problems(
+        &self,
+        cluster: &ClusterFile,
+        listed: &PeerAnswers,
+        output: &Output,
+    ) -> Vec<Problem> {
         let mut problems = Vec::new();
         let answers = self.ask_nodes(&mut problems).unwrap_or_else(|error| {
             let text = format!("the nodes cannot be asked: {error:#}");
@@ -119,8 +140,7 @@ impl DoctorCommand {
         problems.extend(problems_of_cluster(by_node, membership.as_ref()));
         problems.extend(answers.survey(cluster).iter().flat_map(problems_of_survey));
         if let Some(membership) = membership {
-            problems.extend(formation::short_lists(membership, &versions.0));
-            for line in formation::advice(cluster.cluster, membership, &versions.0) {
+            for line in formation::advice(membership, &versions.0, listed) {
                 output.message(format_args!("advice: {line}"));
             }
         }
