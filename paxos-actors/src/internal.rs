@@ -7,6 +7,8 @@ pub use crate::applier::host::{ApplyHost, ApplyOutput, ApplyTimer};
 pub use crate::applier::start::OpenedGate;
 pub use crate::applier::store::StateStore;
 pub use crate::applier::{Applier, ApplierParts, ApplyStep};
+pub use crate::config::host_variables::parse_local_address;
+pub use crate::config::settings_layer::SettingsLayer;
 pub use crate::database::error::{StoreDiskError, is_of_disk};
 pub use crate::database::handle::take_failed_hook;
 pub use crate::database::hook_failures::FailedHook;
@@ -29,10 +31,12 @@ pub use crate::node::admin::members::{admin_of_client, load_authority};
 pub use crate::node::admin::snapshot::{CopyListener, failure_of, save_snapshot};
 pub use crate::node::admin::spool::{Spool, SpoolFile};
 pub use crate::node::bootstrap::AUTHORITY_FOLDER;
-pub use crate::node::builder::{in_supervised_process, with_backup_reader};
-pub use crate::node::formation::{BackupReader, Formation, FormationPlan, PeerSettings};
+pub use crate::node::builder::{in_own_process, node_of_host, spawn_in};
+pub use crate::node::formation::{FoundedCluster, FoundingCommand};
+pub use crate::node::plan::OwnProcess;
 pub use crate::node::rejoin::Rejoin;
-pub use crate::node::start_formation_duties;
+pub use crate::node::restarts::{ProcessRestart, RestartPause};
+pub use crate::node::surroundings::{OpenEnvironment, Surroundings};
 pub use crate::node::transfer::{
     TrialFailure, convert_state, has_database, read_plain_file, try_import, uses_database,
     write_plain_file,

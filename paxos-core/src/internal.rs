@@ -4,7 +4,6 @@ pub use crate::ancestry::lineage::Descent;
 pub use crate::cluster::evidence::{ClusterEvidence, NodeCondition};
 pub use crate::cluster::formation::{
     FoundingRounds, formed_membership, founding_membership, is_forming, refuses_clients,
-    works_without_listed,
 };
 pub use crate::cluster::membership::comparable_address;
 pub use crate::drops::gate::{DropGate, GateDecision, GateOptions};

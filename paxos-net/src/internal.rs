@@ -9,19 +9,22 @@ pub use crate::client::discovery::{
 };
 pub use crate::client::drops::read_failure;
 pub use crate::client::error::is_timeout;
+pub use crate::client::founding::{SendOrderError, send_order};
 pub use crate::client::health::backups::{BACKUP_LAG_MAX, CLOCK_TOLERANCE};
 pub use crate::client::health::{has_small_mtu, shortfall_of_running};
 pub use crate::client::pace::measured_timeout;
 pub use crate::client::typed::execute_keyed;
 pub use crate::endpoint::dial::link::{end_former_lives, peer_versions};
+pub use crate::endpoint::incoming_order::IncomingOrder;
 pub use crate::endpoint::state::socket::EndpointSocket;
-pub use crate::endpoint::waiting::{DiallingMembers, WaitingAnswer, WaitingEndpoint};
+pub use crate::endpoint::waiting::{MemberDial, MemberDials, WaitingAnswer, WaitingEndpoint};
 pub use crate::pki::variables::VARIABLE_NAMES;
 #[cfg(feature = "secret")]
 pub use crate::pki::{secret::derive_authority, secret_authority::SecretAuthority};
 pub use crate::transport::busy_port::retry_while_in_use;
-pub use crate::wire::discovery::{FormationTerms, WAITS_FOR_CLUSTER, WaitingPeer};
+pub use crate::wire::discovery::{FormationTerms, FoundingStance, WAITS_FOR_CLUSTER, WaitingPeer};
 pub use crate::wire::drops::FailurePage;
+pub use crate::wire::founding::{FoundingOrder, OrderAnswer};
 
 /// Like [`Endpoint::close`], before a restart. The next run resets the connections that
 /// miss the notice.

@@ -4,14 +4,15 @@
 //! ```text
 //! export PAXOS_PEERS=h1:7400,h2:7400,h3:7400 PAXOS_SECRET=...    # from `openssl rand -hex 32`
 //! PAXOS_DIR=/var/lib/jobs job_queue serve 127.0.0.1:8080         # on every host
+//! job_queue init                                                 # once, on any machine
 //! curl http://127.0.0.1:8080/jobs -H 'Idempotency-Key: invoice-17' -d 'send the invoice'
 //! curl http://127.0.0.1:8080/jobs/at/1900000000 -d 'send a reminder'    # seconds since 1970
 //! curl http://127.0.0.1:8080/jobs
 //! curl http://127.0.0.1:8080/readyz    # also /livez and /metrics
 //! ```
 //!
-//! With an offline authority, `init` creates the files, and `serve` also takes the cluster file and
-//! the number of the node.
+//! With an offline authority, `init` takes a folder and the addresses, and creates the files.
+//! `serve` then also takes the cluster file and the number of the node.
 
 mod queue;
 mod routes;
@@ -66,6 +67,10 @@ async fn main() -> anyhow::Result<()> {
     let words: Vec<String> = std::env::args().skip(1).collect();
     match words.iter().map(String::as_str).collect::<Vec<_>>()[..] {
         ["serve", address] => run(Node::from_peers(PeerConfig::from_env()?), address).await,
+        ["init"] => {
+            println!("founded cluster {}", PeerConfig::from_env()?.init::<Queue>().await?);
+            Ok(())
+        }
         ["init", folder, addresses] => {
             let addresses = addresses.split(',').map(String::from).collect();
             init::<Queue>(&InitOptions::new(folder, addresses))?;
@@ -74,6 +79,6 @@ async fn main() -> anyhow::Result<()> {
         ["serve", file, id, address] => {
             run(Node::builder(file, NodeId(id.parse()?)).restart_after_panics(), address).await
         }
-        _ => anyhow::bail!("serve [CLUSTER_FILE NODE] HTTP_ADDRESS | init DIR A1,A2,A3"),
+        _ => anyhow::bail!("serve [CLUSTER_FILE NODE] HTTP_ADDRESS | init [DIR A1,A2,A3]"),
     }
 }

@@ -457,7 +457,7 @@ fn is_host_name(host: &str) -> bool {
 }
 
 /// The line that contains a byte, from 1.
-fn line_of(text: &str, byte: usize) -> usize {
+pub(super) fn line_of(text: &str, byte: usize) -> usize {
     let before = &text.as_bytes()[..byte.min(text.len())];
     before.iter().filter(|byte| **byte == b'\n').count() + 1
 }

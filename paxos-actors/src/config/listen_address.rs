@@ -1,4 +1,4 @@
-//! Chooses the address on which a node listens, from its `host:port` in the cluster file.
+//! Chooses the address on which a node listens, from its `host:port`.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs, UdpSocket};
@@ -17,14 +17,29 @@ const LOG_TARGET: &str = "paxos_actors::node";
 /// Debian maps the name of a host to this address permanently.
 const DEBIAN_HOST: Ipv4Addr = Ipv4Addr::new(127, 0, 1, 1);
 
-/// The address for the socket of a node; it may be [missing](is_missing). This call blocks while it
-/// resolves names. With `may_wait`, it fails for addresses that a name may have only early at boot.
-pub(crate) fn choose(
-    cluster: &ClusterFile,
-    me: NodeId,
-    may_wait: bool,
-) -> Result<SocketAddr, StartError> {
-    let address = cluster.address(me).ok_or_else(|| StartError::no_such_node(cluster, me))?;
+/// The `host:port` of a node, and those of its peers.
+#[derive(Clone)]
+pub(crate) struct NodeAddresses {
+    pub(crate) own: String,
+    pub(crate) peers: Vec<String>,
+}
+
+impl NodeAddresses {
+    pub(crate) fn in_file(cluster: &ClusterFile, me: NodeId) -> Result<Self, StartError> {
+        let mut others = cluster.nodes.clone();
+        let own = others.remove(&me).ok_or_else(|| StartError::no_such_node(cluster, me))?;
+        Ok(NodeAddresses { own, peers: others.into_values().collect() })
+    }
+
+    /// The address for the socket of the node; it may be [missing](is_missing). This call blocks
+    /// while it resolves names. With `may_wait`, it fails for addresses that a name may have only
+    /// early at boot.
+    pub(crate) fn choose(&self, may_wait: bool) -> Result<SocketAddr, StartError> {
+        choose(&self.own, &self.peers, may_wait)
+    }
+}
+
+fn choose(address: &str, peers: &[String], may_wait: bool) -> Result<SocketAddr, StartError> {
     if let Ok(numeric) = address.parse() {
         return Ok(numeric);
     }
@@ -33,7 +48,7 @@ pub(crate) fn choose(
         reason: reason.to_owned(),
     };
     let found = resolve(address).map_err(|error| failed(&error.to_string()))?;
-    let chosen = choose_among(&found, address, || resolve_peers(cluster, me)).map_err(failed)?;
+    let chosen = choose_among(&found, address, || resolve_all(peers)).map_err(failed)?;
     let is_early =
         !address.starts_with('[') && found.iter().all(|address| is_provisional(address.ip()));
     if may_wait && is_early && !chosen.ip().is_loopback() {
@@ -145,11 +160,6 @@ fn is_local_cluster(is_own_name: bool, peers: &[Vec<SocketAddr>]) -> Option<bool
 
 fn resolve(address: &str) -> io::Result<Vec<SocketAddr>> {
     address.to_socket_addrs().map(Vec::from_iter)
-}
-
-fn resolve_peers(cluster: &ClusterFile, me: NodeId) -> Vec<Vec<SocketAddr>> {
-    let others = cluster.nodes.iter().filter(|(node, _)| **node != me);
-    resolve_all(&others.map(|(_, address)| address.clone()).collect::<Vec<_>>())
 }
 
 /// The addresses of each name, in order; none if it does not resolve. The lookups run in parallel,

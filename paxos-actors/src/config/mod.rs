@@ -3,12 +3,15 @@
 pub mod cluster_file;
 pub(crate) mod folders;
 pub(crate) mod gateway_options;
+pub(crate) mod host_variables;
 pub(crate) mod listen_address;
+pub(crate) mod merged_settings;
 mod node_sections;
 pub(crate) mod old_keys;
 pub(crate) mod public_url;
 pub(crate) mod setting_ranges;
 pub(crate) mod settings;
+pub(crate) mod settings_layer;
 pub(crate) mod start_error;
 
 pub use public_url::{PublicUrl, WebOrigin};

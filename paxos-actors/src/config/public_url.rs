@@ -3,14 +3,14 @@
 use std::fmt;
 use std::str::FromStr;
 
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 
 /// The first segments of the paths that every server has. A path that begins with one of them could
 /// not be told from a request without it.
 const RESERVED: [&str; 5] = ["v1", "page", "metrics", "livez", "readyz"];
 
 /// A scheme, a host and a port, as a browser sends them: `https://app.example.org`.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String")]
 pub struct WebOrigin(String);
 
@@ -44,6 +44,12 @@ impl PublicUrl {
     /// Its path, without a slash at the end. It can be empty.
     pub fn path(&self) -> &str {
         &self.path
+    }
+}
+
+impl Serialize for PublicUrl {
+    fn serialize<S: serde::Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        to.collect_str(self)
     }
 }
 

@@ -1,23 +1,18 @@
 //! The settings of one node that its cluster file does not have.
 
-use std::fs::File;
-use std::io::{self, Read};
 use std::path::Path;
 use std::time::Duration;
 
-use paxos_core::{CampaignOrder, DetectorChoice, ElectionPolicy, parse_duration};
+use paxos_core::{CampaignOrder, DetectorChoice, ElectionPolicy, format_duration, parse_duration};
 use paxos_net::{CongestionControl, TransportOptions};
-use serde::de::{DeserializeOwned, Error};
-use serde::{Deserialize, Deserializer};
+use serde::de::Error;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::config::public_url::{PublicUrl, WebOrigin};
 use crate::config::start_error::StartError;
 
-/// The maximum size of the file in bytes.
-const FILE_BYTES_MAX: u64 = 64 << 10;
-
-/// The settings of one node: the optional file `settings.toml` in its folder, or the argument of
-/// [`NodeBuilder::settings`](crate::NodeBuilder::settings).
+/// The settings of one node. They come from the optional file `settings.toml` in its folder, from
+/// `PAXOS_SETTINGS`, and from [`NodeBuilder::settings`](crate::NodeBuilder::settings).
 ///
 /// Every new setting is a field of this type. The cluster file cannot grow: programs of earlier
 /// releases share it, and they refuse unknown keys.
@@ -26,7 +21,7 @@ const FILE_BYTES_MAX: u64 = 64 << 10;
 /// let mut settings = paxos_actors::NodeSettings::default();
 /// settings.hold_upgrade = true;
 /// ```
-#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 #[non_exhaustive]
 pub struct NodeSettings {
@@ -35,20 +30,20 @@ pub struct NodeSettings {
     pub hold_upgrade: bool,
     /// See [`NodeBuilder::rejoin`](crate::NodeBuilder::rejoin). Default: false, but true for a node
     /// with a list of peers.
-    pub rejoin: bool,
+    pub rejoin: Option<bool>,
     /// Whether the node leads if its role allows it. Default: it does, unless it had
     /// `leads = false` in the cluster file of release 24bdc03 when its data was migrated.
     pub leads: Option<bool>,
     /// If one slot or query keeps the state machine busy for this long, the node transfers its
     /// leadership, raises an alarm and fails its probes. At least 100 ms. Default: 5 s.
-    #[serde(deserialize_with = "blocked_after")]
+    #[serde(deserialize_with = "blocked_after", serialize_with = "print_duration")]
     pub blocked_after: Option<Duration>,
     /// The node agrees to no drop. A command at which every replica fails then stops the cluster
     /// until the program is corrected. Default: false.
     pub never_drop: bool,
     /// See [`NodeBuilder::restart_after_panics`](crate::NodeBuilder::restart_after_panics).
     /// Default: false, but true for a node with a list of peers.
-    pub restart_after_panics: bool,
+    pub restart_after_panics: Option<bool>,
     /// Has no effect. Every call into a service runs on the thread of the state machine.
     pub short_calls: Option<bool>,
     /// Among the nodes that work, one with the highest number leads. Default: 0.
@@ -83,7 +78,7 @@ pub struct NodeSettings {
 }
 
 /// How a node determines the timers that wait for the network.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 #[non_exhaustive]
 pub enum TimerMode {
@@ -97,27 +92,6 @@ pub enum TimerMode {
 impl NodeSettings {
     /// The name of the file in the folder of a node.
     pub const FILE: &'static str = "settings.toml";
-
-    /// Reads the file in the folder of a node. Without the file, all settings have their defaults.
-    ///
-    /// # Errors
-    /// [`StartError::Settings`].
-    pub fn load(folder: &Path) -> Result<Self, StartError> {
-        Self::load_as(folder)
-    }
-
-    pub(crate) fn load_as<T: DeserializeOwned + Default>(folder: &Path) -> Result<T, StartError> {
-        let path = folder.join(Self::FILE);
-        let settings = match read(&path) {
-            Ok(text) => toml::from_str(&text).map_err(|error| error.to_string()),
-            // A broken link is an error: without its target, an upgrade would not be held.
-            Err(error) if error.kind() == io::ErrorKind::NotFound && !path.is_symlink() => {
-                Ok(T::default())
-            }
-            Err(error) => Err(error.to_string()),
-        };
-        settings.map_err(|reason| StartError::Settings { path, reason })
-    }
 
     /// Checks that only one detector is named. `has_own`: the program brings one.
     pub(crate) fn check_detector(
@@ -167,10 +141,6 @@ fn socket_buffer_bytes<'de, D: Deserializer<'de>>(from: D) -> Result<Option<usiz
     }
 }
 
-fn read(path: &Path) -> io::Result<String> {
-    let text = io::read_to_string(File::open(path)?.take(FILE_BYTES_MAX + 1))?;
-    if text.len() as u64 > FILE_BYTES_MAX {
-        return Err(io::Error::other(format!("it has more than {FILE_BYTES_MAX} bytes")));
-    }
-    Ok(text)
+fn print_duration<S: Serializer>(duration: &Option<Duration>, to: S) -> Result<S::Ok, S::Error> {
+    duration.map(format_duration).serialize(to)
 }

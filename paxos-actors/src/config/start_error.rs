@@ -76,8 +76,8 @@ pub enum StartError {
     Bind(#[from] BindError),
     /// The address to listen on cannot be resolved.
     #[error(
-        "cannot listen on {address}: {reason}. Correct the cluster file, or choose another \
-         address to bind"
+        "cannot listen on {address}: {reason}. Correct the address of the node, or choose the one \
+         to listen on with --bind or PAXOS_BIND"
     )]
     Address {
         /// The address.
@@ -125,22 +125,20 @@ pub enum StartError {
     #[error(transparent)]
     Database(#[from] DatabaseError),
     /// The host does not have the address for HTTP, or not yet.
-    #[error("cannot serve HTTP on {0}: it is not an address of this host; choose one with --http")]
+    #[error(
+        "cannot serve HTTP on {0}: it is not an address of this host; choose one with --http or PAXOS_HTTP"
+    )]
     HttpAddressMissing(SocketAddr),
     /// The node has lost its data, and needs an operator for this reason.
     #[error("the node does not rejoin: {0}")]
     Rejoin(String),
-    /// The node has `restart_after_panics` or a list of peers, but runs on a thread of the
-    /// application.
-    #[error(
-        "only a node of `NodeBuilder::spawn` can restart itself: use that method. With a cluster \
-         file, you can also turn `restart_after_panics` off"
-    )]
-    CannotRestart,
+    /// Each source of settings is valid, but together they are not.
+    #[error("the settings of the program, PAXOS_SETTINGS and settings.toml do not fit: {0}")]
+    MergedSettings(String),
     /// A node with a list of peers cannot use its configuration or its folder.
     #[error("{0}")]
     Peers(String),
-    /// Such a node cannot write to its folder, or cannot read the backup of a founding.
+    /// Such a node cannot write to its folder.
     #[error("{0}")]
     PeerFiles(String),
 }

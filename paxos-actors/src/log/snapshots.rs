@@ -8,7 +8,7 @@ use std::io;
 use std::path::PathBuf;
 
 use paxos_core::{ClusterId, LocalMessage, Manifest, Slot, SnapshotSyncOptions};
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use self::backup_copy::BackupCopy;
@@ -31,7 +31,7 @@ pub const SNAPSHOTS: &str = "snapshots";
 const UNFINISHED: &str = "new.tmp";
 
 /// When snapshots are taken, and how many are kept: the section `[snapshots]` of a cluster file.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct SnapshotOptions {
     /// A snapshot is taken after this many bytes of new values in the log. Default: 32 MiB.

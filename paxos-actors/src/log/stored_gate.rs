@@ -215,6 +215,15 @@ impl StoredGate {
     }
 }
 
+/// Makes the note of a stopped node blame no command. The next run then watches its first new slot
+/// again. This is always safe, because it only prevents a hold.
+pub(crate) fn clear_blame(disk: &mut dyn Disk) -> Result<(), OpenError> {
+    let stored = read_if_present(disk, NOTE)?.and_then(|bytes| drop_files::decode(&bytes));
+    let Some(mut file): Option<NoteFile> = stored else { return Ok(()) };
+    file.note.running = None;
+    Ok(disk.write_at(NOTE, 0, &drop_files::encode_note(&file)).map_err(LogError::from)?)
+}
+
 fn read_if_present(disk: &mut dyn Disk, name: &str) -> Result<Option<Vec<u8>>, DiskError> {
     match disk.read(name) {
         Err(error) if error.is_not_found() => Ok(None),

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use paxos_core::{ClusterId, Fork, FrameworkVersion, NodeId, Record, Recovered, RunAncestry};
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 
 use super::checksum::{Checksum, ChecksumSecret, FrameKey};
 use super::chosen_reader::ChosenReader;
@@ -35,7 +35,7 @@ const RESERVE_ONE_IN: u64 = 16;
 
 /// Options of the log: the section `[log]` of a cluster file. They may differ between nodes and
 /// between starts.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct LogOptions {
     /// The size of a segment in bytes, 16 MiB by default, rounded up to whole pages of 4 KiB. A

@@ -8,8 +8,7 @@ use paxos_net::BindError;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 
-use super::config::NodeConfig;
-use crate::config::listen_address;
+use crate::config::listen_address::{self, NodeAddresses};
 use crate::config::start_error::StartError;
 
 /// The name of this module in the log and in `RUST_LOG`.
@@ -21,26 +20,31 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// those, and each start of their node takes this long.
 const PROVISIONAL_WAIT: Duration = Duration::from_secs(5);
 
-/// Returns the address to listen on. Logs each new reason for waiting, and passes it to `on_wait`.
+/// Returns the address to listen on: `bind`, or else one of the node's own name. Logs each new
+/// reason for waiting, and passes it to `on_wait`.
 pub(super) async fn wait(
-    config: &NodeConfig,
-    limit: Duration,
+    addresses: &NodeAddresses,
+    bind: Option<SocketAddr>,
+    http: Option<SocketAddr>,
+    limit: Option<Duration>,
     mut on_wait: impl FnMut(&StartError),
 ) -> Result<SocketAddr, StartError> {
     let began = Instant::now();
     let mut reported = String::new();
     loop {
-        let may_wait = began.elapsed() < PROVISIONAL_WAIT.min(limit);
-        let config = config.clone();
-        let error = match in_thread(move || check(&config, may_wait)).await? {
-            Err(error) if error.is_missing_address() && (may_wait || began.elapsed() < limit) => {
-                error
-            }
+        let waited = began.elapsed();
+        let may_wait = waited < PROVISIONAL_WAIT && limit.is_none_or(|limit| waited < limit);
+        let addresses = addresses.clone();
+        let checked = in_thread(move || check(&addresses, bind, http, may_wait)).await?;
+        let has_time = may_wait || limit.is_none_or(|limit| began.elapsed() < limit);
+        let error = match checked {
+            Err(error) if error.is_missing_address() && has_time => error,
             result => return result,
         };
         if reported != error.to_string() {
             reported = error.to_string();
-            tracing::warn!(target: LOG_TARGET, ?limit, "waiting for the network: {error}");
+            let limit = limit.map(tracing::field::debug);
+            tracing::warn!(target: LOG_TARGET, limit, "waiting for the network: {error}");
             on_wait(&error);
         }
         sleep(CHECK_INTERVAL).await;
@@ -57,11 +61,14 @@ pub(super) async fn in_thread<T: Send + 'static>(
     result.await.map_err(StartError::no_thread)
 }
 
-fn check(config: &NodeConfig, may_wait: bool) -> Result<SocketAddr, StartError> {
-    config.address()?;
-    config.http.map_or(Ok(()), listen_address::check_http)?;
-    let choose = || listen_address::choose(&config.cluster, config.node, may_wait);
-    let address = config.bind.map_or_else(choose, Ok)?;
+fn check(
+    addresses: &NodeAddresses,
+    bind: Option<SocketAddr>,
+    http: Option<SocketAddr>,
+    may_wait: bool,
+) -> Result<SocketAddr, StartError> {
+    http.map_or(Ok(()), listen_address::check_http)?;
+    let address = bind.map_or_else(|| addresses.choose(may_wait), Ok)?;
     if listen_address::is_missing(address) {
         return Err(BindError::OtherHost { address }.into());
     }

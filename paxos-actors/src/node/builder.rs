@@ -10,18 +10,18 @@ use std::time::Duration;
 use paxos_core::{Detector, Election, NodeId, Role, StateMachine};
 #[cfg(feature = "http")]
 use paxos_net::ClientOf;
-use paxos_net::authority::KeyKind;
+use paxos_net::pki::Variables;
 
-use super::Node;
 use super::address_wait;
 use super::config::NodeConfig;
-use super::first_start;
-use super::formation::{BackupReader, FormationPlan, PeerConfig};
+use super::formation::PeerConfig;
 use super::handle::NodeHandle;
-use super::launch::Launch;
 use super::node_of::NodeOf;
-use super::running::RunningNode;
+use super::plan::{NodePlan, Origin, OwnProcess};
 use super::supervisor;
+use super::surroundings::Surroundings;
+use crate::config::host_variables::HostVariables;
+use crate::config::listen_address::NodeAddresses;
 use crate::config::settings::NodeSettings;
 use crate::config::start_error::StartError;
 use crate::database::{DiskStateMachine, OnDisk, Opener};
@@ -32,40 +32,34 @@ use crate::http::{
 };
 use crate::runtime::environment::NodeStep;
 
-/// The settings of a node that is about to start. Created by [`Node::builder`], or from a
-/// [`NodeConfig`].
+/// The settings of a node that is about to start. Created by
+/// [`Node::from_peers`](crate::Node::from_peers), by [`Node::builder`](crate::Node::builder), or
+/// from a [`NodeConfig`].
 #[must_use]
 pub struct NodeBuilder<S> {
-    launch: Result<Launch, StartError>,
+    plan: Result<NodePlan, StartError>,
     service: PhantomData<fn() -> S>,
 }
 
 impl<S: StateMachine> NodeBuilder<S> {
     pub(super) fn of_file(cluster_file: &Path, node: NodeId) -> Self {
-        let builder = Self::new(NodeConfig::load(cluster_file, node, None));
-        builder.with(|launch| launch.cluster_file = Some(cluster_file.to_owned()))
+        let config = NodeConfig::load(cluster_file, node, None);
+        Self::new(config.map(|config| NodePlan::of_files::<S>(config, Some(cluster_file.into()))))
     }
 
     pub(super) fn of_peers(config: PeerConfig) -> Self {
-        let launch = FormationPlan::new::<S>(config, KeyKind::default()).map(|plan| {
-            let (cluster, node) = plan.provisional_file(None);
-            let mut launch =
-                Launch::of::<S>(NodeConfig::new(cluster, node, plan.config.folder.clone()));
-            launch.formation = Some(plan);
-            launch
-        });
-        NodeBuilder { launch, service: PhantomData }
+        Self::new(NodePlan::of_peers::<S>(config))
     }
 
     /// Uses another folder with the certificate, key and data directory of the node.
     pub fn folder(self, folder: impl Into<PathBuf>) -> Self {
-        self.with(|launch| launch.config.folder = folder.into())
+        self.with(|plan| plan.folder = folder.into())
     }
 
     /// Uses this data directory instead of `data` in the folder of the node. Move that directory
     /// there first: a node creates one only to [rejoin](Self::rejoin).
     pub fn data_dir(self, data: impl Into<PathBuf>) -> Self {
-        self.with(|launch| launch.data = Some(data.into()))
+        self.with(|plan| plan.data = Some(data.into()))
     }
 
     /// If the data directory is missing, empty or damaged, the node asks its cluster to replace it
@@ -73,14 +67,14 @@ impl<S: StateMachine> NodeBuilder<S> {
     ///
     /// The start then waits until the other nodes have a quorum. Drop its future to stop waiting.
     pub fn rejoin(self) -> Self {
-        self.with(|launch| launch.rejoin = true)
+        self.with(|plan| plan.settings.program.set_flag("rejoin", true))
     }
 
     /// Calls `report` with the reason after each attempt to [rejoin](Self::rejoin) that the node
-    /// has to repeat, and while it waits for its [peers](Node::from_peers). The node logs each new
+    /// has to repeat, and while it waits for its [peers](crate::Node::from_peers). The node logs each new
     /// reason anyway.
     pub fn on_rejoin_wait(self, report: impl Fn(&str) + Send + Sync + 'static) -> Self {
-        self.with(|launch| launch.on_rejoin_wait = Some(Arc::new(report)))
+        self.with(|plan| plan.on_data_wait = Some(Arc::new(report)))
     }
 
     /// After a panic of the service in a slot, or an error of its database, the node restarts in
@@ -91,30 +85,27 @@ impl<S: StateMachine> NodeBuilder<S> {
     /// slot. A first start that fails in a slot is repeated too: drop its future to stop that. If a
     /// hook keeps failing, the node stays before its slot, and [reports](NodeHandle::readiness) it.
     ///
-    /// An error of the disk still ends the node. An abort, a stack overflow or a failed allocation
-    /// ends the process, so that needs a supervisor too. Only [`spawn`](Self::spawn) and
-    /// [`spawn_typed`](Self::spawn_typed) accept this option.
+    /// An error of the disk still ends the node. So does a further panic that stems from an earlier
+    /// one, as after a panic under a static lock. An abort, a stack overflow or a failed allocation
+    /// ends the process, so all these need a supervisor too.
     pub fn restart_after_panics(self) -> Self {
-        self.with(|launch| launch.restart_after_panics = true)
+        self.with(|plan| plan.settings.program.set_flag("restart_after_panics", true))
     }
 
     /// Turns on [`NodeSettings::never_drop`], and keeps the other settings.
     pub fn never_drop(self) -> Self {
-        self.with(|launch| launch.never_drop = true)
+        self.with(|plan| plan.settings.program.set_flag("never_drop", true))
     }
 
     /// Listens on this address instead of the one in the cluster file.
     pub fn bind(self, address: SocketAddr) -> Self {
-        self.with(|launch| {
-            launch.config.bind = Some(address);
-            launch.has_own_bind = false;
-        })
+        self.with(|plan| plan.ports.fix(address))
     }
 
     /// Serves HTTP on this address. See [`crate::http`].
     #[cfg(feature = "http")]
     pub fn http(self, address: SocketAddr) -> Self {
-        self.with(|launch| launch.config.http = Some(address))
+        self.with(|plan| plan.ports.http = Some(address))
     }
 
     /// Adds a path such as `/notes/{id}` to the HTTP server. The second argument of the handler is
@@ -127,7 +118,7 @@ impl<S: StateMachine> NodeBuilder<S> {
         handler: impl AsyncFn(HttpCallerOf<S>, A) -> Result<R, HttpError> + Send + Sync + 'static,
     ) -> Self {
         let route = RouteClosure::of_handler(method, path, handler);
-        self.with(|launch| launch.route_closures.push(route))
+        self.with(|plan| plan.http.route_closures.push(route))
     }
 
     /// Adds any services of actix-web to the HTTP server. Each of its threads calls `add`.
@@ -136,13 +127,13 @@ impl<S: StateMachine> NodeBuilder<S> {
         self,
         add: impl Fn(&mut web::ServiceConfig) + Send + Sync + 'static,
     ) -> Self {
-        self.with(|launch| launch.route_closures.push(RouteClosure::new(add)))
+        self.with(|plan| plan.http.route_closures.push(RouteClosure::new(add)))
     }
 
     /// Adds paths to the HTTP server, and to its page.
     #[cfg(feature = "http")]
     pub fn routes(self, routes: Routes) -> Self {
-        self.with(|launch| launch.config.routes.push(routes))
+        self.with(|plan| plan.http.routes.push(routes))
     }
 
     /// Names the user of each HTTP request: `Some("ada")` gives it the identity `user/ada`. After
@@ -156,7 +147,7 @@ impl<S: StateMachine> NodeBuilder<S> {
         self,
         user_of: impl Fn(&HttpLogin<'_>) -> Option<String> + Send + Sync + 'static,
     ) -> Self {
-        self.with(|launch| launch.authenticate = Some(Authenticate::immediate(user_of)))
+        self.with(|plan| plan.http.authenticate = Some(Authenticate::immediate(user_of)))
     }
 
     /// Replaces [`authenticate`](Self::authenticate) by a function that may wait, and query the
@@ -169,7 +160,7 @@ impl<S: StateMachine> NodeBuilder<S> {
         self,
         user_of: impl AsyncFn(&HttpLogin<'_>, ClientOf<S>) -> LoginResult + Send + Sync + 'static,
     ) -> Self {
-        self.with(|launch| launch.authenticate = Some(Authenticate::waiting(user_of)))
+        self.with(|plan| plan.http.authenticate = Some(Authenticate::waiting(user_of)))
     }
 
     /// Declares the type of the events with topics that begin with `prefix`, so that `/v1/events`
@@ -180,7 +171,7 @@ impl<S: StateMachine> NodeBuilder<S> {
     where
         E: serde::Serialize + serde::de::DeserializeOwned,
     {
-        self.with(|launch| launch.calls.event_types.add::<E>(prefix))
+        self.with(|plan| plan.http.calls.event_types.add::<E>(prefix))
     }
 
     /// Describes the command, the reply, the query and the answer in `/v1/openapi.json`. Each type
@@ -195,7 +186,7 @@ impl<S: StateMachine> NodeBuilder<S> {
         Answer: utoipa::ToSchema,
     {
         let schemas = crate::http::ServiceSchemas::of::<Command, Reply, Query, Answer>();
-        self.with(|launch| launch.calls.schemas = Some(schemas))
+        self.with(|plan| plan.http.calls.schemas = Some(schemas))
     }
 
     /// Removes `/v1/command`, `/v1/query` and `/v1/events`, so that HTTP reaches the service only
@@ -203,14 +194,13 @@ impl<S: StateMachine> NodeBuilder<S> {
     /// over QUIC.
     #[cfg(feature = "http")]
     pub fn without_generic_routes(self) -> Self {
-        self.with(|launch| launch.calls.has_generic_routes = false)
+        self.with(|plan| plan.http.calls.has_generic_routes = false)
     }
 
-    /// Uses these settings instead of the file `settings.toml` in the folder of the node. With a
-    /// list of peers, they also replace those of [`PeerConfig::settings`], and the node always
-    /// rejoins and restarts after panics.
+    /// Sets each field of `settings` that differs from its default. It then takes precedence over
+    /// `settings.toml` and the variables.
     pub fn settings(self, settings: NodeSettings) -> Self {
-        self.with(|launch| launch.settings = Some(settings))
+        self.with(|plan| plan.settings.program.set(&settings))
     }
 
     /// Uses this failure detector. Each start of the node gets a clone. The policy in the cluster
@@ -224,7 +214,7 @@ impl<S: StateMachine> NodeBuilder<S> {
         D: Detector + Clone + Debug + Send + Sync + 'static,
     {
         let add = move |election: Election| election.with_detector(detector.clone());
-        self.with(|launch| launch.detector = Some(Arc::new(add)))
+        self.with(|plan| plan.detector = Some(Arc::new(add)))
     }
 
     /// Uses an election policy of your own. At each start, `policy` gets the election role that the
@@ -235,18 +225,18 @@ impl<S: StateMachine> NodeBuilder<S> {
         policy: impl Fn(Election) -> R + Send + Sync + 'static,
     ) -> Self {
         let boxed = move |election| Box::new(policy(election)) as Box<dyn Role>;
-        self.with(|launch| launch.policy = Some(Arc::new(boxed)))
+        self.with(|plan| plan.policy = Some(Arc::new(boxed)))
     }
 
     /// Calls `observer` with each step of the node, on several threads. It must return at once.
     pub fn observer(self, observer: impl Fn(&NodeStep<'_>) + Send + Sync + 'static) -> Self {
-        self.with(|launch| launch.observer = Some(Arc::new(observer)))
+        self.with(|plan| plan.observer = Some(Arc::new(observer)))
     }
 
     /// Waits until the name of the node resolves, and this host has the addresses to listen on. At
     /// boot they may come late. Call it last before the start, and drop the future to stop waiting.
     /// Each new reason for waiting is logged, and passed to `on_wait`. A node with a list of peers
-    /// waits in its start instead, without a limit.
+    /// waits in its start instead: for `limit` after this call, and otherwise for ever.
     ///
     /// # Errors
     /// The last reason after `limit`, with the exit code 75. An error in the cluster file at once.
@@ -255,13 +245,18 @@ impl<S: StateMachine> NodeBuilder<S> {
         limit: Duration,
         on_wait: impl FnMut(&StartError),
     ) -> Result<Self, StartError> {
-        let mut launch = self.launch?;
-        if launch.formation.is_some() {
-            return Ok(NodeBuilder { launch: Ok(launch), service: PhantomData });
+        let mut plan = self.plan?;
+        match &mut plan.origin {
+            Origin::Peers { address_limit, .. } => *address_limit = Some(limit),
+            Origin::Files { cluster, node, .. } => {
+                let addresses = NodeAddresses::in_file(cluster, *node)?;
+                let ports = plan.ports;
+                let found =
+                    address_wait::wait(&addresses, ports.bind, ports.http, Some(limit), on_wait);
+                plan.ports.bind = Some(found.await?);
+            }
         }
-        let address = address_wait::wait(&launch.config, limit, on_wait).await?;
-        launch.start_at(address);
-        Ok(NodeBuilder { launch: Ok(launch), service: PhantomData })
+        Ok(Self::new(Ok(plan)))
     }
 
     /// Starts the node on threads of its own, from any tokio or actix runtime. The tasks of the
@@ -270,7 +265,7 @@ impl<S: StateMachine> NodeBuilder<S> {
     /// # Errors
     /// See [`StartError`].
     pub async fn spawn(self) -> Result<NodeHandle, StartError> {
-        first_start::start(self.launch?, supervisor::spawn).await
+        supervisor::spawn(self.plan?).await
     }
 
     /// Like [`spawn`](Self::spawn), but the handle has the types of the service.
@@ -281,65 +276,64 @@ impl<S: StateMachine> NodeBuilder<S> {
         Ok(self.spawn().await?.typed().expect("a node starts only in a cluster of its service"))
     }
 
-    /// Starts the node on the current actix `System`, as [`Node::start`] does.
-    ///
-    /// # Errors
-    /// See [`StartError`].
-    pub async fn start(self) -> Result<Node<S>, StartError> {
-        let launch = self.launch?;
-        if launch.restarts_after_panics() || launch.formation.is_some() {
-            return Err(StartError::CannotRestart);
-        }
-        Ok(Node::of(first_start::start(launch, RunningNode::start).await?))
+    fn new(plan: Result<NodePlan, StartError>) -> Self {
+        NodeBuilder { plan, service: PhantomData }
     }
 
-    fn new(config: Result<NodeConfig, StartError>) -> Self {
-        NodeBuilder { launch: config.map(Launch::of::<S>), service: PhantomData }
-    }
-
-    fn with(mut self, change: impl FnOnce(&mut Launch)) -> Self {
-        if let Ok(launch) = &mut self.launch {
-            change(launch);
+    fn with(mut self, change: impl FnOnce(&mut NodePlan)) -> Self {
+        if let Ok(plan) = &mut self.plan {
+            change(plan);
         }
         self
     }
 }
 
-/// A node in a process that a supervisor restarts after a failure. It waits before a hook that
-/// keeps failing, and passes `on_wait` each reason for which its service keeps it from starting.
-pub fn in_supervised_process<S: StateMachine>(
-    node: NodeBuilder<S>,
+/// The node of `serve` with this cluster file. It obeys the variables that also apply to a node
+/// with a list of peers.
+///
+/// # Errors
+/// If a variable is invalid.
+pub fn node_of_host<S: StateMachine>(
+    config: NodeConfig,
     cluster_file: PathBuf,
-    on_wait: impl Fn(&str) + Send + Sync + 'static,
-) -> NodeBuilder<S> {
-    node.with(|launch| {
-        launch.supervision.expects_restarts = true;
-        launch.cluster_file = Some(cluster_file);
-        launch.on_service_wait = Some(Arc::new(on_wait));
-    })
+    variables: Variables<'_>,
+) -> Result<NodeBuilder<S>, StartError> {
+    let mut plan = NodePlan::of_files::<S>(config, Some(cluster_file));
+    let settings = variables.text("PAXOS_SETTINGS").unwrap_or_default();
+    plan.obey(&HostVariables::read(variables)?, &settings)?;
+    Ok(NodeBuilder::new(Ok(plan)))
 }
 
-/// Lets a founder read further kinds of backups than a plain folder.
-pub fn with_backup_reader<S: StateMachine>(
+/// A node that has its process to itself. It waits before a hook that keeps failing, and restarts
+/// as a new process after a failure of its service.
+pub fn in_own_process<S: StateMachine>(
     node: NodeBuilder<S>,
-    read: BackupReader,
+    process: OwnProcess,
 ) -> NodeBuilder<S> {
-    node.with(|launch| {
-        if let Some(plan) = &mut launch.formation {
-            plan.read_backup = read;
-        }
-    })
+    node.with(|plan| plan.process = Some(process))
+}
+
+/// Like [`NodeBuilder::spawn`], on the current actix `System` and in other surroundings, such as
+/// virtual time. If the node has its data, the first poll completes the start.
+///
+/// # Errors
+/// See [`StartError`].
+pub async fn spawn_in<S: StateMachine>(
+    node: NodeBuilder<S>,
+    surroundings: Surroundings,
+) -> Result<NodeHandle, StartError> {
+    supervisor::spawn_local(node.plan?, surroundings).await
 }
 
 impl<D: DiskStateMachine> NodeBuilder<OnDisk<D>> {
     /// Opens the database with this configuration instead of the default one.
     pub fn database(self, config: D::Config) -> Self {
-        self.with(|launch| launch.opener = Some(Opener::new::<D>(config)))
+        self.with(|plan| plan.opener = Some(Opener::new::<D>(config)))
     }
 }
 
 impl<S: StateMachine> From<NodeConfig> for NodeBuilder<S> {
     fn from(config: NodeConfig) -> Self {
-        Self::new(Ok(config))
+        Self::new(Ok(NodePlan::of_files::<S>(config, None)))
     }
 }

@@ -30,7 +30,7 @@ pub struct NodeConfig {
     /// Added to what [`crate::http`] serves for every service.
     #[cfg(feature = "http")]
     pub routes: Vec<Routes>,
-    /// Sockets and random numbers, for [`Node::start`](crate::Node::start).
+    /// Sockets and random numbers.
     pub network: Network,
 }
 

@@ -14,10 +14,8 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use super::admin::{self, AdminError, ClusterAdmin};
-use super::bootstrap::CLUSTER_FILE;
 use super::config::NodeConfig;
 use super::external_detector::ExternalDetector;
-use super::launch::Launch;
 use super::ordered_watch::{self, ValueWriter, WatchedValue};
 use super::running::RunningNode;
 use crate::monitor::NodeMonitor;
@@ -80,10 +78,7 @@ pub(super) struct HandleEnds {
 }
 
 impl NodeHandle {
-    /// Only a node with a launch can restart.
-    pub(super) fn of(node: &RunningNode, launch: Option<&Launch>) -> (Self, HandleEnds) {
-        let cluster_file = launch.and_then(|launch| launch.cluster_file.clone());
-        let has_peers = launch.is_some_and(|launch| launch.formation.is_some());
+    pub(super) fn of(node: &RunningNode, supervision: NodeSupervision) -> (Self, HandleEnds) {
         let (order, ordered) = watch::channel(Order::Run);
         let (graph_writer, graph) = ordered_watch::new(node.graph.description.clone());
         let (leadership_writer, leadership) = ordered_watch::new(Leadership::default());
@@ -97,17 +92,16 @@ impl NodeHandle {
             leadership: leadership_writer,
             failure: failure_writer,
         };
-        let beside_folder = || node.config.folder.with_file_name(CLUSTER_FILE);
         let state = HandleState {
-            config: node.config.clone(),
-            cluster_file: (!has_peers).then(|| cluster_file.unwrap_or_else(beside_folder)),
+            config: node.member.config.clone(),
+            cluster_file: node.member.cluster_file.clone(),
             service: node.service,
             address: node.graph.listener.address,
             http_address: node.http_address(),
             graph,
             detector: ends.detector.clone(),
             monitor: ends.monitor.clone(),
-            supervision: launch.map(|launch| launch.supervision.clone()).unwrap_or_default(),
+            supervision,
             order,
             leadership,
             failure,
@@ -137,7 +131,11 @@ impl NodeHandle {
         self.state.graph.subscribe()
     }
 
-    /// The client of this node: see [`Node::client`](crate::Node::client).
+    /// A client of this node for the application that runs it. It needs no network, and works until
+    /// the node stops. Its clones can be sent to other threads.
+    ///
+    /// At every node, the state machine sees it with the identity `app`. So if an application
+    /// repeats a command of [`Client::execute_once_as`] at another node, it does not run again.
     pub fn client(&self) -> Client {
         self.client.clone()
     }
@@ -241,8 +239,9 @@ impl NodeHandle {
         reported.unwrap_or_else(|| Arc::new(Failure::Actor("node")))
     }
 
-    /// Stops the node as [`Node::stop`](crate::Node::stop) does, for all clones. Afterwards its
-    /// ports and its data directory are free, also if it has failed before.
+    /// Stops the node, for all clones. It transfers leadership if it leads, closes its connections,
+    /// and writes all queued records. Afterwards its ports and its data directory are free, also if
+    /// it has failed before.
     ///
     /// It waits for a call into the service that does not return, and logs that call. To limit the
     /// wait, use `tokio::time::timeout`, and then [`abort`](Self::abort).

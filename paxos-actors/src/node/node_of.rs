@@ -29,7 +29,7 @@ impl NodeHandle {
 }
 
 impl<S: StateMachine> NodeOf<S> {
-    /// The client of this node: see [`Node::client`](crate::Node::client).
+    /// The client of this node: see [`NodeHandle::client`].
     pub fn client(&self) -> ClientOf<S> {
         self.client.clone()
     }

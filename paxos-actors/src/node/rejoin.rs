@@ -15,7 +15,7 @@ use tokio::time::{sleep, timeout};
 
 use super::config::NodeConfig;
 use super::lost_directory::LostDirectory;
-use crate::config::listen_address;
+use crate::config::listen_address::NodeAddresses;
 use crate::config::start_error::StartError;
 use crate::log::DataIdentity;
 use crate::runtime::service::AnyService;
@@ -48,6 +48,9 @@ pub struct Rejoin {
     service: AnyService,
     /// `None`: those in the folder of the node, which can be replaced while it waits.
     credentials: Option<Credentials>,
+    /// Whether the members dial this process as the node. Then no other one has its place, and
+    /// files of a former life are only damage.
+    pub(super) is_dialled: bool,
     on_wait: WaitReport,
     /// The last reason in the log.
     reported: String,
@@ -120,8 +123,16 @@ impl Rejoin {
         service: AnyService,
         on_wait: WaitReport,
     ) -> Self {
-        let reported = String::new();
-        Rejoin { config, data, service, credentials: None, on_wait, reported, delay: DELAY_MIN }
+        Rejoin {
+            config,
+            data,
+            service,
+            credentials: None,
+            is_dialled: false,
+            on_wait,
+            reported: String::new(),
+            delay: DELAY_MIN,
+        }
     }
 
     /// The node knows its cluster only from the cluster file, which it does not read again. If that
@@ -168,7 +179,7 @@ impl Rejoin {
             return Err(Setback::Wait("the data directory has just changed".to_owned()));
         }
         let identity = self.identity_in(&plan)?;
-        if directory.precedes(plan.former) {
+        if directory.precedes(plan.former) && !self.is_dialled {
             return Err(StartError::Rejoin(PeerRefusal::FormerLife { node }.to_string()).into());
         }
         self.check_port()?;
@@ -224,7 +235,8 @@ impl Rejoin {
     /// end that process, and could not start.
     fn check_port(&self) -> Result<(), Setback> {
         let NodeConfig { cluster, node, bind, network, .. } = &self.config;
-        let address = bind.map_or_else(|| listen_address::choose(cluster, *node, false), Ok)?;
+        let address =
+            bind.map_or_else(|| NodeAddresses::in_file(cluster, *node)?.choose(false), Ok)?;
         match network.sockets.open(address) {
             Err(error) if error.kind() == ErrorKind::AddrInUse => Err(Setback::Wait(format!(
                 "node {} still runs as another process, or another program listens on {address}: \
@@ -273,13 +285,13 @@ impl From<ClientError> for Setback {
     }
 }
 
-/// The further sentences of such an error are advice for a node that does not rejoin.
 /// A rejoin needs no operator, so only this line tells of a lost or unmounted disk.
 pub(super) fn warn_of(loss: &StartError) {
     let loss = first_sentence(loss);
     tracing::warn!(target: LOG_TARGET, %loss, "the node rejoins without its data");
 }
 
+/// The further sentences of such an error are advice for a node that does not rejoin.
 fn first_sentence(loss: &StartError) -> String {
     let text = loss.to_string();
     text.split_once(". ").map_or(&*text, |(first, _)| first).to_owned()

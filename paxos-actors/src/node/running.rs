@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use actix_rt::System;
 use futures_util::future::LocalBoxFuture;
 use parking_lot::Mutex;
 use paxos_core::internal::BLOCKED_AFTER;
@@ -17,17 +16,17 @@ use paxos_net::{Client, Credentials};
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::config::NodeConfig;
 use super::external_detector::ExternalDetector;
 use super::formation::start_duties;
-use super::launch::Launch;
+use super::member::Member;
+use super::plan::NodePlan;
 use super::start_watch::StartWatch;
+use super::surroundings::Surroundings;
 use super::thread_reserve::{HTTP_THREADS, TASK_THREADS, ThreadReserve};
+use super::wait_reporter::WaitReporter;
 use super::{address_watch, disk_watch, renewal};
 use crate::actors::state::database::folder::DatabaseFolder;
-use crate::config::settings::NodeSettings;
 use crate::config::start_error::StartError;
-use crate::database::Opener;
 use crate::graph::{Graph, GraphConfig};
 #[cfg(feature = "http")]
 use crate::http;
@@ -63,92 +62,82 @@ pub(super) struct RunningNode {
     pub(super) graph: Graph,
     pub(super) monitor: Arc<NodeMonitor>,
     pub(super) service: AnyService,
-    pub(super) config: NodeConfig,
+    pub(super) member: Member,
     #[cfg(feature = "http")]
     http: Option<http::Server>,
 }
 
 impl RunningNode {
-    /// Starts a node in its folder.
-    pub(super) fn start(launch: Launch) -> LocalBoxFuture<'static, Result<Self, StartError>> {
+    /// Starts one run of a member.
+    pub(super) fn start<'a>(
+        plan: &'a NodePlan,
+        member: Member,
+        surroundings: &'a mut Surroundings,
+        reporter: &'a WaitReporter,
+        mut supervision: NodeSupervision,
+    ) -> LocalBoxFuture<'a, Result<Self, StartError>> {
         Box::pin(async move {
-            if System::try_current().is_none() {
-                let advice = "in a plain tokio runtime, call `NodeBuilder::spawn` instead";
-                return Err(StartError::lacks("actix `System`")(advice));
-            }
-            let environment = launch.environment()?;
-            let credentials = environment.credentials.clone();
-            let Launch { service, opener, config, .. } = launch.clone();
-            let settings = launch.load_settings()?;
+            let Member { config, data, settings, .. } = &member;
             let policy = config.cluster.election.policy;
-            settings.check_detector(policy, launch.detector.is_some(), &config.folder)?;
+            if plan.detector.is_some() && policy == ElectionPolicy::External {
+                return Err(StartError::TwoDetectors);
+            }
+            settings.node.check_detector(policy, plan.detector.is_some(), &config.folder)?;
+            let environment = plan.complete((surroundings.open)(&config.folder, data)?);
+            supervision.expects_restarts |= settings.restarts_after_panics();
+            if !surroundings.is_real {
+                return Self::start_actors(plan, member, environment, supervision);
+            }
+
+            let credentials = environment.credentials.clone();
             let http_threads = if config.http.is_some() { HTTP_THREADS } else { 0 };
             // The thread of the watch ends with the reserve, and so counts towards it.
             let reserve = ThreadReserve::start(TASK_THREADS - 1)?;
-            let watch =
-                StartWatch::begin(&launch, settings.blocked_after.unwrap_or(BLOCKED_AFTER))?;
-            let mut supervision = launch.supervision.clone();
-            supervision.expects_restarts |= settings.restart_after_panics;
-            let mut node = Self::start_on(
-                service,
-                opener,
-                environment,
-                config,
-                settings.clone(),
-                supervision,
-            )?;
-            if let Some(plan) = launch.formation.clone() {
-                start_duties(plan, launch.config.clone(), launch.data_directory(), &node.graph);
-            }
+            let blocked_after = settings.node.blocked_after.unwrap_or(BLOCKED_AFTER);
+            let watch = StartWatch::begin(reporter, &supervision, blocked_after)?;
+            let mut node = Self::start_actors(plan, member, environment, supervision)?;
             let has_room = ThreadReserve::start(http_threads).map(drop);
             drop(watch);
             drop(reserve);
             // This starts tokio's thread for blocking tasks, before a query can take its place.
             drop(tokio::task::spawn_blocking(|| ()));
-            match has_room.and_then(|()| node.serve_http(&launch, &settings, &credentials)) {
+            match has_room.and_then(|()| node.serve_http(plan, reporter, &credentials)) {
                 Ok(https) => {
                     let endpoint = &node.graph.listener.endpoint;
                     let router = &node.graph.actors.router;
                     renewal::start(credentials, endpoint.certificate(), https, router);
-                    address_watch::start(
-                        EndpointSocket::of(endpoint),
-                        launch.followed_name(),
-                        router,
-                    );
+                    let name = node.member.followed_name.clone();
+                    address_watch::start(EndpointSocket::of(endpoint), name, router);
                     Ok(node)
                 }
                 Err(error) => {
-                    node.stop().await;
+                    node.transfer_leadership().await;
+                    let client = node.graph.listener.client.clone();
+                    node.release(Some(&client)).await;
                     Err(error)
                 }
             }
         })
     }
 
-    /// Starts only the actors.
-    pub(super) fn start_on(
-        service: AnyService,
-        opener: Option<Opener>,
+    fn start_actors(
+        plan: &NodePlan,
+        member: Member,
         environment: Environment,
-        config: NodeConfig,
-        settings: NodeSettings,
         supervision: NodeSupervision,
     ) -> Result<Self, StartError> {
-        // A disk without a lock is no real directory.
-        let data = match environment.lock {
-            Some(_) => environment.disk.path().to_owned(),
-            None => config.folder.clone(),
-        };
+        let Member { config, data, .. } = &member;
+        let service = plan.service;
         let files = environment.lock.as_ref().map(|lock| lock.files.clone());
         let own = files.clone().unwrap_or_default();
         let folder =
             |opener| DatabaseFolder::new(data.clone(), config.cluster.cluster, opener, own);
         let for_graph = GraphConfig {
             service,
-            database: opener.or_else(service.opener).map(folder),
+            database: plan.opener.clone().or_else(service.opener).map(folder),
             address: config.address()?.to_owned(),
             cluster: config.cluster.clone().with_default_service(service.name),
-            settings,
+            settings: member.settings.node.clone(),
             me: config.node,
             folder: config.folder.clone(),
             bind: config.bind,
@@ -156,7 +145,10 @@ impl RunningNode {
         };
         let graph = Graph::start(environment, &for_graph)?;
         if let Some(files) = files {
-            disk_watch::start(data, files, &graph.actors.router);
+            disk_watch::start(data.clone(), files, &graph.actors.router);
+        }
+        if let Some(host) = &member.host {
+            start_duties(host.clone(), config.clone(), member.settings.clone(), &graph);
         }
         let client = graph.listener.client.clone();
         let endpoint = graph.listener.endpoint.local_node("");
@@ -164,23 +156,30 @@ impl RunningNode {
             monitor: Arc::new(NodeMonitor::new(graph.actors.router.clone(), client, endpoint)),
             graph,
             service,
-            config,
+            member,
             #[cfg(feature = "http")]
             http: None,
         })
     }
 
-    /// The next start uses the ports that the system has chosen for this run.
-    pub(super) fn pass_addresses_to(&self, launch: &mut Launch) {
+    /// Whether the node starts again by itself after this failure.
+    pub(super) fn restarts_after(&self, failure: &Failure) -> bool {
+        let Member { settings, replaces_former_life, .. } = &self.member;
+        failure.needs_restart()
+            || (failure.is_of_service() && settings.restarts_after_panics())
+            || (failure.is_former_life() && *replaces_former_life && settings.rejoins())
+    }
+
+    /// The address on which the node listens now.
+    pub(super) fn present_address(&self) -> SocketAddr {
         let listener = &self.graph.listener;
-        launch.start_at(listener.endpoint.local_addr().unwrap_or(listener.address));
-        launch.config.http = self.http_address();
+        listener.endpoint.local_addr().unwrap_or(listener.address)
     }
 
     pub(super) fn external_detector(&self) -> ExternalDetector {
         ExternalDetector {
             router: Arc::new(Mutex::new(self.graph.actors.router.clone())),
-            enabled: self.config.cluster.election.policy == ElectionPolicy::External,
+            enabled: self.member.config.cluster.election.policy == ElectionPolicy::External,
         }
     }
 
@@ -188,22 +187,13 @@ impl RunningNode {
         self.graph.failures.recv().await.unwrap_or(Failure::Actor("node"))
     }
 
-    /// Transfers leadership, closes the client of the node, and releases everything.
-    pub(super) fn stop(self) -> LocalBoxFuture<'static, ()> {
-        Box::pin(async move {
-            self.transfer_leadership().await;
-            let client = self.graph.listener.client.clone();
-            self.release(Some(&client)).await;
-        })
-    }
-
     /// Transfers leadership if this node leads, so that its followers need not detect a failure.
     pub(super) async fn transfer_leadership(&self) {
         transfer_leadership(&self.graph.actors.router, &self.graph.leader).await;
     }
 
-    /// Ends a run after a failure of its service. Its HTTP requests would wait for the
-    /// next run, so they lose their connections at once.
+    /// Ends a run that must do no more work. Its HTTP requests would wait for the next run,
+    /// so they lose their connections at once.
     pub(super) async fn release_at_once(self) {
         self.graph.actors.router.abort_actors();
         self.without_http().await.release(None).await;
@@ -256,20 +246,21 @@ impl RunningNode {
     /// Returns the certificate of the server, if it uses TLS.
     fn serve_http(
         &mut self,
-        launch: &Launch,
-        settings: &NodeSettings,
+        plan: &NodePlan,
+        reporter: &WaitReporter,
         credentials: &Credentials,
     ) -> Result<Option<Arc<HttpsCertificate>>, StartError> {
-        let Some(server) = launch.server_config(settings, credentials) else { return Ok(None) };
+        let Some(address) = self.member.config.http else { return Ok(None) };
+        let settings = &self.member.settings.node;
         let Graph { actors, listener, description, .. } = &mut self.graph;
-        launch.end_wait();
+        reporter.free_port();
         let server = http::Server::start(
-            server,
+            plan.server_config(address, settings, credentials),
             actors.router.clone(),
             &listener.client,
             self.monitor.clone(),
         )?;
-        let host = launch.config.address()?.rsplit_once(':').map_or("", |(host, _)| host);
+        let host = self.member.config.address()?.rsplit_once(':').map_or("", |(host, _)| host);
         let url = server.url(host);
         description.push_str(&format!("  {:<12}{url}\n", "http"));
         // Pages move to this URL, perhaps from another host.
@@ -294,14 +285,14 @@ impl RunningNode {
 
     fn serve_http(
         &mut self,
-        launch: &Launch,
-        _: &NodeSettings,
+        _: &NodePlan,
+        _: &WaitReporter,
         _: &Credentials,
     ) -> Result<Option<Arc<HttpsCertificate>>, StartError> {
         let reason = "this program lacks the feature `http` of paxos-actors: enable it, or remove \
-                      the address from the cluster file";
+                      the address from the cluster file or PAXOS_HTTP";
         let refused = |address| StartError::Http { address, reason: reason.to_owned() };
-        launch.config.http.map(refused).map_or(Ok(None), Err)
+        self.member.config.http.map(refused).map_or(Ok(None), Err)
     }
 }
 

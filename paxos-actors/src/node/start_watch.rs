@@ -9,10 +9,11 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use super::launch::Launch;
+use super::wait_reporter::WaitReporter;
 use crate::config::start_error::StartError;
 use crate::database::progress::ProgressScope;
 use crate::runtime::stuck_call::StuckCall;
+use crate::runtime::supervision::NodeSupervision;
 use crate::runtime::system::coarse_time;
 
 /// The name of this module in the log and in `RUST_LOG`.
@@ -35,16 +36,21 @@ pub(super) struct StartWatch {
 
 impl StartWatch {
     /// Call it on the thread that starts the node.
-    pub(super) fn begin(launch: &Launch, blocked_after: Duration) -> Result<Self, StartError> {
+    pub(super) fn begin(
+        reporter: &WaitReporter,
+        supervision: &NodeSupervision,
+        blocked_after: Duration,
+    ) -> Result<Self, StartError> {
         let reports = Arc::<AtomicU64>::default();
         let (running, ended) = channel();
-        let watched = launch.clone();
+        let reporting = reporter.clone();
+        let watched = supervision.clone();
         let counted = reports.clone();
-        let watch = move || watch_calls(&watched, &counted, blocked_after, &ended);
+        let watch = move || watch_calls(&reporting, &watched, &counted, blocked_after, &ended);
         let thread = thread::Builder::new().name("start-watch".to_owned()).spawn(watch);
         Ok(StartWatch {
             thread: Some((running, thread.map_err(StartError::no_thread)?)),
-            _progress: follow_progress(launch.clone(), reports, blocked_after),
+            _progress: follow_progress(reporter.clone(), reports, blocked_after),
         })
     }
 }
@@ -60,7 +66,7 @@ impl Drop for StartWatch {
 
 /// Counts the reports of a database about its import or its replay, and answers probes meanwhile.
 fn follow_progress(
-    launch: Launch,
+    reporter: WaitReporter,
     reports: Arc<AtomicU64>,
     blocked_after: Duration,
 ) -> ProgressScope {
@@ -70,15 +76,16 @@ fn follow_progress(
         if coarse_time() >= serve_at.get() {
             serve_at.set(Duration::MAX);
             // The server of the node reports the same error later.
-            launch.serve_wait(REPLAYS.to_owned()).ok();
+            reporter.serve(REPLAYS.to_owned()).ok();
         }
-        launch.expect_progress_within(blocked_after);
+        reporter.expect_progress_within(blocked_after);
     }))
 }
 
 /// Reports a slot that lasts for `blocked_after` without progress, until the start has `ended`.
 fn watch_calls(
-    launch: &Launch,
+    reporter: &WaitReporter,
+    supervision: &NodeSupervision,
     reports: &AtomicU64,
     blocked_after: Duration,
     ended: &Receiver<()>,
@@ -87,7 +94,7 @@ fn watch_calls(
     let mut lasted = Duration::ZERO;
     let mut is_blocked = false;
     while ended.recv_timeout(CHECK_INTERVAL) == Err(RecvTimeoutError::Timeout) {
-        let place = launch.supervision.call.place();
+        let place = supervision.call.place();
         let step = place.map(|place| (place.slot, reports.load(Ordering::Relaxed)));
         let is_same = std::mem::replace(&mut last_step, step) == step && step.is_some();
         lasted = if is_same { lasted + CHECK_INTERVAL } else { Duration::ZERO };
@@ -95,17 +102,17 @@ fn watch_calls(
             is_blocked = true;
             let call = StuckCall::blocked(place);
             let why = format!("starting: {call}");
-            *launch.supervision.blocked_start.lock() = Some(call);
+            *supervision.blocked_start.lock() = Some(call);
             tracing::error!(target: LOG_TARGET, "{why}");
-            launch.report_service_wait(&why);
-            launch.serve_wait(why).ok();
+            reporter.announce_service_wait(&why);
+            reporter.serve(why).ok();
             // The kills of a liveness probe lead to the drop of such a command.
-            launch.expect_progress_within(Duration::ZERO);
+            reporter.expect_progress_within(Duration::ZERO);
         } else if !is_same && std::mem::take(&mut is_blocked) {
             tracing::info!(target: LOG_TARGET, "the call into the service has returned");
-            launch.supervision.blocked_start.lock().take();
-            launch.serve_wait(REPLAYS.to_owned()).ok();
+            supervision.blocked_start.lock().take();
+            reporter.serve(REPLAYS.to_owned()).ok();
         }
     }
-    launch.supervision.blocked_start.lock().take();
+    supervision.blocked_start.lock().take();
 }

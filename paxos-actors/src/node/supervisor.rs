@@ -1,26 +1,33 @@
-//! Runs a node for its [`NodeHandle`]: reports its leader and its failure, restarts it after a
-//! promotion or a failure of its service, and stops it.
+//! The one loop of a node: it waits for its data, starts it, reports its leader and its failure,
+//! starts it again after a promotion, a failure of its service or a former life, and stops it.
 //!
 //! A restart renews the whole node, and not only its replica. So a hold still begins only at a
 //! start, and each gate has a new incarnation, as if the process had ended.
 
 use std::fmt::Display;
+use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
 use actix_rt::System;
-use futures_util::future::BoxFuture;
-use paxos_core::{Slot, format_duration};
+use futures_util::future::{BoxFuture, LocalBoxFuture};
+use paxos_core::format_duration;
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
 use super::handle::{HandleEnds, NodeHandle, Order};
-use super::launch::Launch;
+use super::lost_directory::forget_request;
+use super::member::MemberSource;
+use super::plan::{NodePlan, Origin};
+use super::restarts::RestartPause;
 use super::running::RunningNode;
+use super::surroundings::Surroundings;
 use crate::config::start_error::StartError;
+use crate::log::stored_gate::clear_blame;
 use crate::runtime::failure::Failure;
 use crate::runtime::leadership::Leadership;
 use crate::runtime::router::STACK_BYTES;
+use crate::runtime::supervision::NodeSupervision;
 
 /// The name of this module in the log and in `RUST_LOG`.
 const LOG_TARGET: &str = "paxos_actors::node";
@@ -29,73 +36,104 @@ const LOG_TARGET: &str = "paxos_actors::node";
 /// service may never return, and then only a new process helps.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The pause before a restart doubles from the first to the second value, while the service fails
-/// in the same slot.
-const PAUSE_MIN: Duration = Duration::from_millis(100);
-const PAUSE_MAX: Duration = Duration::from_secs(5);
-
 /// During a pause of this length, the HTTP port answers with the reason.
 const LONG_PAUSE: Duration = Duration::from_millis(500);
 
-/// Starts a node on a new thread.
-pub(super) fn spawn(launch: Launch) -> BoxFuture<'static, Result<NodeHandle, StartError>> {
+/// Runs the loop on a new thread, in the surroundings of this machine.
+pub(super) fn spawn(plan: NodePlan) -> BoxFuture<'static, Result<NodeHandle, StartError>> {
     Box::pin(async move {
         let (report, started) = oneshot::channel();
-        let name = format!("node-{}", launch.config.node.0);
+        let name = match &plan.origin {
+            Origin::Files { node, .. } => format!("node-{}", node.0),
+            Origin::Peers { .. } => "node".to_owned(),
+        };
         let thread = thread::Builder::new().name(name).stack_size(STACK_BYTES);
-        thread.spawn(|| run_thread(launch, report)).map_err(StartError::no_thread)?;
+        thread.spawn(|| run_thread(plan, report)).map_err(StartError::no_thread)?;
         let panicked = "the node has panicked at its start: read the reason in the log";
         started.await.unwrap_or_else(|_| Err(StartError::Panicked(panicked.to_owned())))
     })
 }
 
-/// Takes over a node on the current actix `System`.
-pub(super) fn adopt(node: RunningNode) -> NodeHandle {
-    let (handle, ends) = NodeHandle::of(&node, None);
-    actix_rt::spawn(Supervisor { ends, starter: None }.run(node));
-    handle
+/// Runs the loop on the current actix `System`. If the node has its data, the first poll of the
+/// result completes it.
+pub(super) fn spawn_local(
+    plan: NodePlan,
+    surroundings: Surroundings,
+) -> LocalBoxFuture<'static, Result<NodeHandle, StartError>> {
+    Box::pin(async move {
+        let (handle, supervisor, node) = Supervisor::start(plan, surroundings).await?;
+        actix_rt::spawn(supervisor.run(node));
+        Ok(handle)
+    })
 }
 
-fn run_thread(launch: Launch, mut report: oneshot::Sender<Result<NodeHandle, StartError>>) {
+fn run_thread(plan: NodePlan, mut report: oneshot::Sender<Result<NodeHandle, StartError>>) {
     let system = System::new();
-    let mut starter = Starter { launch, pauses: RestartPauses::default() };
-    match system.block_on(starter.start(None, report.closed())) {
-        Ok(Some(node)) => {
-            let (handle, ends) = NodeHandle::of(&node, Some(&starter.launch));
+    let surroundings = Surroundings::of_machine(plan.network.clone());
+    let started = system.block_on(async {
+        tokio::select! {
+            biased;
+            () = report.closed() => None,
+            started = Supervisor::start(plan, surroundings) => Some(started),
+        }
+    });
+    match started {
+        Some(Ok((handle, supervisor, node))) => {
             // If the caller has gone, the handle is dropped, and that stops the node.
             report.send(Ok(handle)).ok();
-            let _until_released = ends.failure.clone();
-            system.block_on(Supervisor { ends, starter: Some(starter) }.run(node));
+            let _until_released = supervisor.ends.failure.clone();
+            system.block_on(supervisor.run(node));
             drop(system);
         }
-        Ok(None) => {}
-        Err(error) => {
-            drop(starter);
+        Some(Err(error)) => {
             drop(system);
             report.send(Err(error)).ok();
         }
+        None => {}
     }
 }
 
+/// A node that has a handle.
 struct Supervisor {
     ends: HandleEnds,
-    /// `None` if the node cannot restart.
-    starter: Option<Starter>,
+    starter: Starter,
 }
 
 /// Starts the runs of one node.
 struct Starter {
-    launch: Launch,
-    pauses: RestartPauses,
+    plan: Arc<NodePlan>,
+    surroundings: Surroundings,
+    source: MemberSource,
+    supervision: NodeSupervision,
+    /// The pause after the last failure of the service.
+    pause: Option<RestartPause>,
 }
 
-#[derive(Default)]
-struct RestartPauses {
-    /// The highest slot in which the service has failed, and the pause after its last failure.
-    last: Option<(Slot, Duration)>,
+/// What precedes the next try to start.
+enum Remedy {
+    None,
+    /// The service has failed.
+    Pause(RestartPause),
+    /// The data cannot be used for this reason, so the node asks for a new life.
+    Rejoin(StartError),
 }
 
 impl Supervisor {
+    async fn start(
+        plan: NodePlan,
+        surroundings: Surroundings,
+    ) -> Result<(NodeHandle, Supervisor, RunningNode), StartError> {
+        let plan = Arc::new(plan);
+        let pause = plan.process.as_ref().and_then(|process| process.restart.inherited);
+        let supervision =
+            NodeSupervision { expects_restarts: plan.process.is_some(), ..Default::default() };
+        let source = MemberSource::new(plan.clone());
+        let mut starter = Starter { plan, surroundings, source, supervision, pause };
+        let node = starter.start(pause.map_or(Remedy::None, Remedy::Pause)).await?;
+        let (handle, ends) = NodeHandle::of(&node, starter.supervision.clone());
+        Ok((handle, Supervisor { ends, starter }, node))
+    }
+
     async fn run(mut self, node: RunningNode) {
         let mut order = self.ends.order.clone();
         tokio::select! {
@@ -111,24 +149,20 @@ impl Supervisor {
         loop {
             let failure = watch(ends, &mut node).await;
             ends.publish(Leadership::default());
-            node = match (failure, &mut self.starter) {
-                (failure, Some(starter)) if starter.restarts_after(&failure) => {
-                    match starter.restart(ends, node, failure).await {
-                        Ok(node) => node,
-                        Err(failure) => return ends.report(failure),
-                    }
-                }
-                (failure @ (Failure::Promoted { .. } | Failure::Stopped), _) => {
-                    node.transfer_leadership().await;
-                    node.release(Some(&ends.client)).await;
-                    return ends.report(failure);
-                }
-                (failure, _) => {
-                    ends.report(failure);
-                    ends.client.close_now();
-                    node.graph.actors.router.abort_actors();
-                    return node.release(None).await;
-                }
+            if matches!(failure, Failure::Stopped) {
+                node.transfer_leadership().await;
+                node.release(Some(&ends.client)).await;
+                return ends.report(failure);
+            }
+            if !node.restarts_after(&failure) {
+                ends.report(failure);
+                ends.client.close_now();
+                node.graph.actors.router.abort_actors();
+                return node.release(None).await;
+            }
+            node = match self.starter.restart(ends, node, failure).await {
+                Ok(node) => node,
+                Err(failure) => return ends.report(failure),
             };
         }
     }
@@ -142,94 +176,135 @@ impl Drop for Supervisor {
 }
 
 impl Starter {
-    fn restarts_after(&self, failure: &Failure) -> bool {
-        failure.needs_restart() || (failure.is_of_service() && self.launch.restarts_after_panics())
+    /// Tries to start the node, until it runs or needs an operator.
+    async fn start(&mut self, mut remedy: Remedy) -> Result<RunningNode, StartError> {
+        loop {
+            let loss = match remedy {
+                Remedy::None => None,
+                Remedy::Rejoin(loss) => Some(loss),
+                Remedy::Pause(pause) => {
+                    self.wait(pause).await;
+                    None
+                }
+            };
+            let member = self.source.member(loss, &self.surroundings).await?;
+            let data = member.data.clone();
+            // If even new data is unusable, each further rejoin would waste a life.
+            let may_rejoin = member.settings.rejoins() && !member.has_new_data;
+            let may_restart = member.settings.restarts_after_panics();
+            let started = RunningNode::start(
+                &self.plan,
+                member,
+                &mut self.surroundings,
+                &self.source.reporter,
+                self.supervision.clone(),
+            );
+            remedy = match started.await {
+                Ok(node) => {
+                    forget_request(&data);
+                    return Ok(node);
+                }
+                Err(loss) if loss.is_lost_data() && may_rejoin => Remedy::Rejoin(loss),
+                Err(error) if error.is_failure_in_slot() && may_restart => {
+                    self.after_service_failure(&error, matches!(error, StartError::Panicked(_)))?
+                }
+                Err(error) => return Err(error),
+            };
+        }
     }
 
-    /// The error is the reason for which the node stays down.
+    /// Ends a run, and starts the next. The error is the reason for which the node stays down.
     async fn restart(
         &mut self,
         ends: &HandleEnds,
         node: RunningNode,
         failure: Failure,
     ) -> Result<RunningNode, Failure> {
-        node.pass_addresses_to(&mut self.launch);
+        let cannot_start = |why: StartError| Failure::Restart(why.into());
+        self.source.ports.bind = Some(node.present_address());
+        self.source.ports.http = node.http_address();
+        self.source.reporter.http = node.http_address();
         let allowed = RELEASE_TIMEOUT.max(8 * node.graph.actors.router.slot_time());
-        let mut pause = None;
-        let is_released = if failure.is_of_service() {
-            ends.detach(self.reason());
-            pause = Some(self.next_pause(&failure));
-            ends_within(allowed, node.release_at_once()).await
+        let remedy = if failure.is_of_service() {
+            ends.detach(self.next_pause().reason());
+            let is_released = ends_within(allowed, node.release_at_once()).await;
+            // A new process ends the threads that still run.
+            if !is_released && self.plan.process.is_none() {
+                return Err(failure);
+            }
+            let is_panic = matches!(failure, Failure::Panicked(_));
+            self.after_service_failure(&failure, is_panic).map_err(cannot_start)?
+        } else if failure.is_former_life() {
+            let why = "its data is that of a former life";
+            tracing::warn!(target: LOG_TARGET, "restarting: {why}");
+            ends.detach(format!("it waits to rejoin, because {why}"));
+            if !ends_within(allowed, node.release_at_once()).await {
+                return Err(failure);
+            }
+            Remedy::Rejoin(StartError::Peers(why.to_owned()))
         } else {
             tracing::info!(target: LOG_TARGET, "restarting: {failure}");
             node.transfer_leadership().await;
             ends.detach("it restarts after its promotion".to_owned());
-            ends_within(allowed, node.release(None)).await
+            if !ends_within(allowed, node.release(None)).await {
+                return Err(failure);
+            }
+            Remedy::None
         };
-        if !is_released {
-            return Err(failure);
-        }
-        let started = self.start(pause, ends.stop_ordered()).await;
-        let node = started.map_err(|why| Failure::Restart(why.into()))?.ok_or(Failure::Stopped)?;
+        let node = tokio::select! {
+            biased;
+            () = ends.stop_ordered() => return Err(Failure::Stopped),
+            started = self.start(remedy) => started.map_err(cannot_start)?,
+        };
         ends.attach(&node);
         Ok(node)
     }
 
-    /// Starts the node after a pause. If it may restart, it repeats that while the service fails in
-    /// a slot. Returns `None` if `stopped` completes during a pause.
-    async fn start(
+    /// Replaces the process if the node has its own, and otherwise returns the pause before the
+    /// next start. The failed run has ended, and has left its note open, as after a crash.
+    fn after_service_failure(
         &mut self,
-        mut pause: Option<Duration>,
-        stopped: impl Future<Output = ()>,
-    ) -> Result<Option<RunningNode>, StartError> {
-        let mut stopped = std::pin::pin!(stopped);
-        loop {
-            if let Some(pause) = pause {
-                if pause >= LONG_PAUSE {
-                    // The start reports the same error.
-                    self.launch.serve_wait(self.reason()).ok();
-                }
-                tokio::select! {
-                    biased;
-                    () = &mut stopped => return Ok(None),
-                    () = sleep(pause) => {}
-                }
-            }
-            match RunningNode::start(self.launch.clone()).await {
-                Err(error) if error.is_failure_in_slot() && self.launch.restarts_after_panics() => {
-                    pause = Some(self.next_pause(&error));
-                }
-                started => return started.map(Some),
-            }
+        failure: &dyn Display,
+        is_panic: bool,
+    ) -> Result<Remedy, StartError> {
+        let slot = self.supervision.call.last_slot();
+        let is_poisoned = |earlier: RestartPause| earlier.explains(slot, &failure.to_string());
+        if self.plan.process.is_none() && is_panic && self.pause.is_some_and(is_poisoned) {
+            self.clear_blame()?;
+            return Err(StartError::Panicked(format!(
+                "an earlier panic has broken something outside of the state, such as a static                  lock, so only a new process can continue: {failure}"
+            )));
         }
+        let pause = self.next_pause();
+        self.pause = Some(pause);
+        let length = format_duration(pause.length);
+        tracing::error!(target: LOG_TARGET, "restarting in {length}: {failure}");
+        let Some(process) = &self.plan.process else { return Ok(Remedy::Pause(pause)) };
+        let error = (process.restart.replace)(pause);
+        Err(StartError::Panicked(format!(
+            "the program cannot run itself again ({error}): {failure}"
+        )))
     }
 
-    /// Logs a failure of the service, and returns the pause before the next start.
-    fn next_pause(&mut self, failure: &dyn Display) -> Duration {
-        let pause = self.pauses.after_failure_in(self.launch.supervision.call.last_slot());
-        tracing::error!(target: LOG_TARGET, "restarting in {}: {failure}", format_duration(pause));
-        self.launch.report_service_wait(&self.reason());
-        pause
+    fn next_pause(&self) -> RestartPause {
+        RestartPause::after(self.pause, self.supervision.call.last_slot())
     }
 
-    /// The reason for any caller. It omits the message of the failure, which can quote the state.
-    fn reason(&self) -> String {
-        let Slot(slot) = self.launch.supervision.call.last_slot();
-        format!(
-            "it restarts, because its service has failed in or after slot {slot}: if this lasts, \
-             read its log, and correct the service"
-        )
+    /// The next process would otherwise hold the slot, and agree to the drop of a valid command.
+    fn clear_blame(&mut self) -> Result<(), StartError> {
+        let environment = (self.surroundings.open)(&self.plan.folder, &self.plan.data_directory())?;
+        let Some(mut disk) = environment.disk.for_replica() else { return Ok(()) };
+        Ok(clear_blame(&mut *disk)?)
     }
-}
 
-impl RestartPauses {
-    /// A failure in a higher slot shows that the earlier ones have completed.
-    fn after_failure_in(&mut self, slot: Slot) -> Duration {
-        let (_, pause) = *self.last.insert(match self.last {
-            Some((highest, pause)) if slot <= highest => (highest, PAUSE_MAX.min(2 * pause)),
-            _ => (slot, PAUSE_MIN),
-        });
-        pause
+    async fn wait(&self, pause: RestartPause) {
+        let reporter = &self.source.reporter;
+        reporter.announce_service_wait(&pause.reason());
+        if pause.length >= LONG_PAUSE {
+            // The start reports the same error.
+            reporter.serve(pause.reason()).ok();
+        }
+        sleep(pause.length).await;
     }
 }
 
@@ -278,13 +353,5 @@ mod tests {
         };
         assert!(ends_within(RELEASE_TIMEOUT, blocked).await);
         assert!(!ends_within(RELEASE_TIMEOUT, std::future::pending()).await);
-    }
-
-    #[test]
-    fn the_pause_doubles_within_a_slot_and_begins_anew_in_a_later_one() {
-        let mut pauses = RestartPauses::default();
-        let slots = [7, 7, 7, 5, 7, 7, 7, 7, 8, 8];
-        let millis = slots.map(|slot| pauses.after_failure_in(Slot(slot)).as_millis());
-        assert_eq!(millis, [100, 200, 400, 800, 1600, 3200, 5000, 5000, 100, 200]);
     }
 }

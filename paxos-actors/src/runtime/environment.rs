@@ -9,7 +9,6 @@ use paxos_core::{
 };
 use paxos_net::{Credentials, Network};
 
-use crate::config::folders::DATA;
 use crate::config::start_error::StartError;
 use crate::log::{
     Directory, DirectoryLock, Disk, Inspection, LockError, OpenError, SNAPSHOTS, SnapshotError,
@@ -17,8 +16,8 @@ use crate::log::{
 };
 use crate::runtime::clock::Clock;
 
-/// Credentials, disk, clock and network. [`Environment::of_folder`] uses the real ones. With
-/// others, the same node runs in virtual time.
+/// Credentials, disk, clock and network. With other ones than those of the machine,
+/// the same node runs in virtual time.
 pub struct Environment {
     /// The node's certificate.
     pub credentials: Credentials,
@@ -53,15 +52,7 @@ pub enum Writes {
 }
 
 impl Environment {
-    /// The operating system, and a node's folder with certificate, key and data directory.
-    ///
-    /// # Errors
-    /// See [`StartError`].
-    pub fn of_folder(folder: &Path) -> Result<Self, StartError> {
-        Self::of_folders(folder, &folder.join(DATA))
-    }
-
-    /// The same with a data directory outside the folder of the node.
+    /// The operating system, a node's folder with certificate and key, and its data directory.
     pub(crate) fn of_folders(folder: &Path, data: &Path) -> Result<Self, StartError> {
         let credentials = Credentials::load(folder)?;
         let lock = require_directory(DirectoryLock::acquire(data))?;

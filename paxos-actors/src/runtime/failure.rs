@@ -146,6 +146,15 @@ impl Failure {
         }
     }
 
+    /// Whether the node has rejoined with another data directory since this one last ran.
+    pub(crate) fn is_former_life(&self) -> bool {
+        matches!(
+            self,
+            Failure::FormerLife(_)
+                | Failure::Refused { refusal: PeerRefusal::FormerLife { .. }, .. }
+        )
+    }
+
     /// Whether the node only has to be restarted to take its new role.
     pub fn needs_restart(&self) -> bool {
         matches!(self, Failure::Promoted { .. })

@@ -79,8 +79,8 @@ async fn presets_change_the_configuration_but_not_the_actor_graph() {
     let mut graphs = Vec::new();
     for preset in [Preset::default(), other] {
         let cluster = Cluster::init_with::<Sum>(1, |options| options.preset = preset.clone());
-        let node = cluster.builder::<Sum>(1).start().await.unwrap();
-        graphs.push(node.graph().to_owned());
+        let node = cluster.builder::<Sum>(1).spawn().await.unwrap();
+        graphs.push(node.graph().borrow().clone());
         node.stop().await;
     }
     // The option name of a configuration line. Every other line is kept completely.
@@ -99,13 +99,10 @@ async fn presets_change_the_configuration_but_not_the_actor_graph() {
 #[actix_rt::test]
 async fn a_cluster_of_one_node_works_alone() {
     let cluster = Cluster::init::<Sum>(1);
-    let node = cluster.builder::<Sum>(1).start().await.unwrap();
+    let node = cluster.builder::<Sum>(1).spawn().await.unwrap();
     assert_eq!(cluster.run::<Sum>(1, 7).await, 7);
-    assert!(
-        node.graph().contains("weight 1 in phase 1 and 1 in phase 2, of 1"),
-        "{}",
-        node.graph()
-    );
+    let graph = node.graph().borrow().clone();
+    assert!(graph.contains("weight 1 in phase 1 and 1 in phase 2, of 1"), "{graph}");
     node.stop().await;
 }
 

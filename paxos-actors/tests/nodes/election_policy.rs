@@ -34,7 +34,7 @@ impl Role for HighestNodeLeads {
 async fn a_node_runs_the_election_role_of_its_user() {
     let mut cluster = Cluster::init::<Sum>(3);
     for me in [1, 2, 3].map(NodeId) {
-        let with_policy = |environment: &mut Environment| {
+        let with_policy = move |environment: &mut Environment| {
             environment.election =
                 Box::new(move |election| Box::new(HighestNodeLeads { me, election }));
         };

@@ -18,7 +18,7 @@ async fn a_suspected_leader_is_replaced() {
 #[actix_rt::test]
 async fn a_node_with_an_internal_detector_rejects_external_suspicions() {
     let cluster = Cluster::init::<Sum>(1);
-    let node = cluster.builder::<Sum>(1).start().await.unwrap();
+    let node = cluster.builder::<Sum>(1).spawn().await.unwrap();
     assert_eq!(node.external_detector().suspect(NodeId(1), "why"), Err(NotExternal));
     assert_eq!(node.external_detector().trust(NodeId(1)), Err(NotExternal));
     assert!(NotExternal.to_string().contains("policy = \"external\""));

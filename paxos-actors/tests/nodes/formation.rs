@@ -1,10 +1,11 @@
-//! Embedded nodes form a cluster from a list of peers.
+//! A program founds a cluster on embedded nodes with a list of peers.
 
-use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
-use paxos_actors::client::{ClusterSecret, PeerAccess, PeerList};
+use paxos_actors::client::{ClusterSecret, PeerAccess, PeerList, Variables};
+use paxos_actors::clock::{Clock, RuntimeClock};
+use paxos_actors::internal::FoundingCommand;
 use paxos_actors::node::Symptom;
 use paxos_actors::{
     Client, ClientConfig, ClientError, MemberRole, Node, NodeId, NodeOf, PeerConfig, Position,
@@ -13,7 +14,9 @@ use paxos_actors::{
 use paxos_core::Membership;
 use paxos_net::authority::KeyKind;
 use paxos_net::identity::ANY_CLUSTER;
-use paxos_net::internal::{FormationTerms, WaitingEndpoint, WaitingPeer, derive_authority};
+use paxos_net::internal::{
+    FormationTerms, FoundingStance, WaitingEndpoint, WaitingPeer, derive_authority,
+};
 use paxos_net::{Identity, Network};
 use tempfile::TempDir;
 use tokio::sync::mpsc::unbounded_channel;
@@ -24,6 +27,8 @@ use crate::sum::Sum;
 use crate::support::{Cluster, addresses, until};
 
 const PATIENCE: Duration = Duration::from_secs(60);
+
+const SECRET: &str = "9f2c41d07be85a3396c1f4e20d7a68b5c3e19047fa2b8d6e5104cb79a3f8e2d6";
 
 struct Hosts {
     addresses: Vec<String>,
@@ -54,6 +59,23 @@ impl Hosts {
         timeout(PATIENCE, builder.spawn_typed()).await.unwrap().unwrap().with_timeout(PATIENCE)
     }
 
+    /// The first two of three hosts, in a cluster that cannot open. The command is dropped then.
+    async fn found_without_third(&self) -> (NodeOf<Sum>, NodeOf<Sum>) {
+        let config = self.config(0, 3);
+        tokio::select! {
+            ended = config.init::<Sum>() => panic!("the command does not wait: {ended:?}"),
+            nodes = async { tokio::join!(self.spawn(0, 3), self.spawn(1, 3)) } => nodes,
+        }
+    }
+
+    /// The only listed host, in a new cluster.
+    async fn found_alone(&self) -> NodeOf<Sum> {
+        let config = self.config(0, 1);
+        let (node, founded) = tokio::join!(self.spawn(0, 1), config.init::<Sum>());
+        founded.unwrap();
+        node
+    }
+
     /// The reason for which a node waits, once it has this text.
     async fn await_reason(&self, index: usize, listed: usize, text: &str) {
         let (report, mut reasons) = unbounded_channel();
@@ -76,8 +98,9 @@ impl Hosts {
             restores: false,
         };
         let bind = address.parse().unwrap();
-        let answer =
-            WaitingPeer { address, nonce: 1, terms, objection: None, reason: String::new() };
+        let date_s = SystemTime::UNIX_EPOCH.elapsed().unwrap().as_secs();
+        let stance = FoundingStance { obstacle: None, date_s };
+        let answer = WaitingPeer::new(address, 1, terms, stance, String::new());
         let authority = derive_authority(&secret(), KeyKind::default()).unwrap();
         let credentials = authority.credentials(&Identity::peer(ANY_CLUSTER, NodeId(0))).unwrap();
         let answer = Arc::new(move || answer.clone());
@@ -87,14 +110,14 @@ impl Hosts {
 }
 
 fn secret() -> ClusterSecret {
-    "9f2c41d07be85a3396c1f4e20d7a68b5c3e19047fa2b8d6e5104cb79a3f8e2d6".parse().unwrap()
+    SECRET.parse().unwrap()
 }
 
 #[tokio::test]
 async fn a_cluster_refuses_clients_and_starts_no_leader_task_until_all_peers_vote() {
     let hosts = Hosts::new(3);
     let idle = hosts.idle_peer(2, 3);
-    let (first, second) = tokio::join!(hosts.spawn(0, 3), hosts.spawn(1, 3));
+    let (first, second) = hosts.found_without_third().await;
     let (starts, mut started) = unbounded_channel();
     for node in [&first, &second] {
         let starts = starts.clone();
@@ -133,48 +156,87 @@ async fn a_cluster_refuses_clients_and_starts_no_leader_task_until_all_peers_vot
 async fn a_founder_that_loses_its_disk_before_the_promotion_names_the_remedy() {
     let hosts = Hosts::new(3);
     let _idle = hosts.idle_peer(2, 3);
-    let (first, second) = tokio::join!(hosts.spawn(0, 3), hosts.spawn(1, 3));
+    let (first, second) = hosts.found_without_third().await;
     first.stop().await;
     std::fs::remove_dir_all(hosts.config(0, 3).folder).unwrap();
-    hosts.await_reason(0, 3, "move their folders away").await;
+    hosts.await_reason(0, 3, "repeat `init` or `restore`").await;
     second.stop().await;
 }
 
 #[tokio::test]
-async fn a_further_host_promotes_itself_once_and_only_within_the_lists() {
-    let hosts = Hosts::new(4);
-    let first = hosts.spawn(0, 1).await;
+async fn a_cluster_grows_only_by_its_admin_and_needs_no_longer_list() {
+    let hosts = Hosts::new(3);
+    let first = hosts.found_alone().await;
+    assert_eq!(first.client().execute(&1).await, Ok(1));
+    hosts.await_reason(1, 1, &format!("`members add {}`", hosts.addresses[1])).await;
     let admin = first.admin(secret().admin().unwrap()).unwrap();
-    let refused = admin.add(&hosts.addresses[3], MemberRole::Voter).await.unwrap_err();
+    let refused = admin.add(&hosts.addresses[1], MemberRole::Voter).await.unwrap_err();
     assert_says(refused, &["could never join"]);
-    let voters = async || admin.members().await.unwrap().membership.quorums.acceptors().count();
-    let has_intent = |index| hosts.config(index, 3).folder.join("promotion.json").exists();
-    let second = hosts.spawn(1, 3).await;
-    until("the second host votes", async || !has_intent(1)).await;
-    assert_eq!(voters().await, 2);
+    let mut added = Vec::new();
+    for index in 1..3 {
+        let address = &hosts.addresses[index];
+        until("it is added", async || admin.add(address, MemberRole::Learner).await.is_ok()).await;
+        let node = hosts.spawn(index, 1).await;
+        until("it is promoted", async || admin.promote(node.id()).await.is_ok()).await;
+        added.push(node);
+    }
+    until("all vote", async || admin.client().health().await.is_healthy()).await;
 
-    // With a third voter, the first host could found a second cluster after the loss of its disk.
-    let third = hosts.spawn(2, 3).await;
-    assert_eq!(third.client().execute(&1).await, Ok(1));
-    tokio::time::sleep(Duration::from_secs(5)).await;
-    assert_eq!(voters().await, 2);
+    // No listed peer has the cluster now, but the members that dial the host prove it.
     first.stop().await;
-    let first = hosts.spawn(0, 3).await;
-    until("the third host votes", async || !has_intent(2)).await;
-    assert_eq!(voters().await, 3);
-
-    until("the demotion is chosen", async || admin.demote(NodeId(3)).await.is_ok()).await;
-    third.stop().await;
-    let third = hosts.spawn(2, 3).await;
-    assert_eq!(third.client().execute(&1).await, Ok(2));
-    assert!(!has_intent(2));
-    assert_eq!(voters().await, 2);
-
-    // A survivor that the list omits dials the empty host, which then founds nothing.
-    tokio::join!(first.stop(), second.stop());
     std::fs::remove_dir_all(hosts.config(0, 1).folder).unwrap();
-    hosts.await_reason(0, 1, "it needs a quorum of the members").await;
-    third.stop().await;
+    let first = hosts.spawn(0, 1).await;
+    assert_eq!((first.id(), first.client().execute(&1).await), (NodeId(1), Ok(2)));
+    tokio::join!(first.stop(), added[0].stop(), added[1].stop());
+}
+
+#[tokio::test]
+async fn a_host_with_another_date_than_the_command_is_named() {
+    let hosts = Hosts::new(1);
+    let _idle = hosts.idle_peer(0, 1);
+    for (years, direction) in [(0, "ahead of"), (100, "behind")] {
+        // This clock begins in 2001.
+        let clock = RuntimeClock::new(tokio::time::Instant::now(), 1000);
+        clock.jump(Duration::from_hours(years * 365 * 24));
+        let command = FoundingCommand {
+            access: PeerAccess::new(hosts.list(1), secret().admin().unwrap()),
+            service: Sum::NAME,
+            timeout: PATIENCE,
+            network: Network::default(),
+            clock: Clock::Runtime(clock),
+            on_message: &|_| (),
+        };
+        let refusal = command.init().await.unwrap_err();
+        assert_eq!(refusal.exit_code(), 78);
+        assert_says(refusal, &[&format!("the clock of {}", hosts.addresses[0]), direction]);
+    }
+}
+
+#[tokio::test]
+async fn an_embedded_node_obeys_the_variables_of_serve_or_refuses_them() {
+    let hosts = Hosts::new(1);
+    let folder = hosts.config(0, 1).folder;
+    let data = hosts.home.path().join("elsewhere");
+    let usual = [
+        ("PAXOS_PEERS", &*hosts.addresses[0]),
+        ("PAXOS_SECRET", SECRET),
+        ("PAXOS_DIR", folder.to_str().unwrap()),
+    ];
+    let read = |more: &[(&str, &str)]| {
+        PeerConfig::from_variables(Variables::new(&[&usual, more].concat()))
+    };
+    for name in ["PAXOS_NODE", "PAXOS_NODE_FOLDER", "PAXOS_DATA_DIRECTORY"] {
+        assert_says(read(&[(name, "1")]).unwrap_err(), &[name]);
+    }
+    let config =
+        read(&[("PAXOS_DATA_DIR", data.to_str().unwrap()), ("PAXOS_HTTP", "localhost:0")]).unwrap();
+    let builder = Node::<Sum>::from_peers(config.clone());
+    let (node, founded) = tokio::join!(timeout(PATIENCE, builder.spawn()), config.init::<Sum>());
+    founded.unwrap();
+    let node = node.unwrap().unwrap();
+    assert!(node.http_address().is_some());
+    assert!(data.join("identity.json").exists() && !folder.join("data").exists());
+    node.stop().await;
 }
 
 /// Release 0.4.0 accepted the value that marks a formation, and treated it like 1.
@@ -190,26 +252,27 @@ async fn a_cluster_of_init_stays_open_without_snapshot_replicas() {
 }
 
 #[tokio::test]
-async fn an_embedded_founder_restores_a_whole_single_backup_and_refuses_all_else() {
+async fn a_program_restores_a_whole_single_backup_and_refuses_all_else() {
     let hosts = Hosts::new(1);
     let backup = hosts.home.path().join("backup");
-    let node = hosts.spawn(0, 1).await;
+    let node = hosts.found_alone().await;
     node.client().execute(&7).await.unwrap();
     node.backup(&backup).await.unwrap();
     node.stop().await;
     std::fs::remove_dir_all(hosts.config(0, 1).folder).unwrap();
-    let restore = async |path: &Path, until: Option<&str>| {
-        let mut config = hosts.config(0, 1);
-        config.restore = Some(path.to_owned());
-        config.restore_until = until.map(str::to_owned);
-        Node::<Sum>::from_peers(config).spawn_typed().await
+    let config = hosts.config(0, 1);
+    let restore = async {
+        let refusal = config.init_from::<Sum>(hosts.home.path()).await.unwrap_err();
+        assert_says(refusal, &["no folder of a single backup"]);
+        let path = backup.join(paxos_actors::internal::STATE);
+        let whole = std::fs::read(&path).unwrap();
+        std::fs::write(&path, &whole[..whole.len() - 1]).unwrap();
+        let refusal = config.init_from::<Sum>(&backup).await.unwrap_err();
+        assert_says(refusal, &["nothing was changed", "the first state is unusable"]);
+        std::fs::write(&path, whole).unwrap();
+        config.init_from::<Sum>(&backup).await.unwrap();
     };
-    assert_says(
-        restore(&backup, Some("5")).await.unwrap_err(),
-        &["PAXOS_RESTORE_UNTIL", "`serve`"],
-    );
-    assert_says(restore(hosts.home.path(), None).await.unwrap_err(), &["`serve`"]);
-    let node = restore(&backup, None).await.unwrap().with_timeout(PATIENCE);
+    let (node, ()) = tokio::join!(hosts.spawn(0, 1), restore);
     assert_eq!(node.client().query(&()).await, Ok(7));
     node.stop().await;
 }

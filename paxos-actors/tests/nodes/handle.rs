@@ -236,8 +236,6 @@ async fn the_detector_of_the_example_suspects_a_frozen_leader() {
 async fn mistakes_get_an_error_instead_of_a_panic() {
     let cluster =
         Cluster::init_with::<Sum>(1, |it| it.preset.election.policy = ElectionPolicy::External);
-    let error = cluster.builder::<Sum>(1).start().await.err().unwrap();
-    assert!(error.to_string().contains("NodeBuilder::spawn"), "{error}");
     let spawned = cluster.builder::<Sum>(1).detector(LongestSilence::default()).spawn().await;
     assert!(matches!(spawned, Err(StartError::TwoDetectors)));
     assert!(matches!(cluster.builder::<Sum>(2).spawn().await, Err(StartError::NoSuchNode { .. })));

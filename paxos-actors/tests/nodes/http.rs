@@ -21,7 +21,9 @@ use actix_web::HttpResponse;
 use actix_web::web::get;
 use paxos_actors::http::{BODY_MAX, HttpCaller, HttpError, Method, Routes};
 use paxos_actors::log::{self, Directory};
-use paxos_actors::{Node, NodeId, ReadLevel, SessionId, StartError, StateMachine, TopicFilter};
+use paxos_actors::{
+    NodeHandle, NodeId, ReadLevel, SessionId, StartError, StateMachine, TopicFilter,
+};
 use serde::Serialize;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
@@ -54,7 +56,7 @@ const ROUTES: Routes = Routes {
 /// Three nodes with HTTP servers.
 struct Servers {
     files: Cluster,
-    nodes: Vec<Node<Sum>>,
+    nodes: Vec<NodeHandle>,
 }
 
 impl Servers {
@@ -69,8 +71,8 @@ impl Servers {
         cluster
     }
 
-    async fn start_node(&self, node: u64, http: SocketAddr) -> Result<Node<Sum>, StartError> {
-        self.files.builder(node).http(http).routes(ROUTES).start().await
+    async fn start_node(&self, node: u64, http: SocketAddr) -> Result<NodeHandle, StartError> {
+        self.files.builder::<Sum>(node).http(http).routes(ROUTES).spawn().await
     }
 
     fn address(&self, node: usize) -> SocketAddr {
@@ -314,7 +316,8 @@ async fn sec22_other_hosts_need_tls_and_a_certificate_or_token() {
     assert!(error.contains("a token needs at least 16 characters"), "{error}");
     std::fs::remove_file(&token).unwrap();
     let node = cluster.start_node(3, any).await.unwrap();
-    assert!(node.graph().contains("https://127.0.0.1:"), "{}", node.graph());
+    let graph = node.graph().borrow().clone();
+    assert!(graph.contains("https://127.0.0.1:"), "{graph}");
     cluster.nodes.push(node);
     let (status, body) = cluster.send(3, "GET /livez", "", "").await;
     assert_eq!((status, &*body), (0, ""), "a request without TLS gets no answer");
@@ -366,7 +369,7 @@ async fn the_description_lists_the_paths_from_route() {
         .http(LOCAL)
         .route(Method::POST, "/rows/{row:[0-9]{2}}/{seat}", async |_, ()| Ok("held"))
         .route(Method::GET, "files/{rest}*", async |_, ()| Ok("file"));
-    let cluster = Servers { nodes: vec![builder.start().await.unwrap()], files };
+    let cluster = Servers { nodes: vec![builder.spawn().await.unwrap()], files };
     let (_, text) = cluster.send(1, "GET /v1/openapi.json", "", "").await;
     let api: serde_json::Value = text.parse().unwrap();
     let parameters = |path: &str, method: &str| -> Vec<_> {

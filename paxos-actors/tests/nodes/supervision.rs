@@ -1,13 +1,13 @@
 //! A node restarts with the same handle after a panic, and names a hook that keeps failing.
 
 use std::fs;
-use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, OnceLock};
 use std::time::Duration;
 
 use paxos_actors::node::{HealthFinding, Severity, Symptom};
 use paxos_actors::{
-    ClientError, Context, Failure, NodeOf, Position, StartError, StateMachine, Time, TopicFilter,
+    ClientError, Context, Failure, NodeOf, Position, StateMachine, Time, TopicFilter,
 };
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc::unbounded_channel;
@@ -20,6 +20,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 
 static HAS_PANICKED: AtomicBool = AtomicBool::new(false);
 static RELEASED: OnceLock<()> = OnceLock::new();
+static CACHE: Mutex<()> = Mutex::new(());
 
 /// A sum. Unless it is corrected, its timer and its migration panic.
 #[derive(Default, Serialize, Deserialize)]
@@ -35,6 +36,8 @@ enum Command {
     AddByTimer,
     /// Its first run panics, and each later one waits for [`RELEASED`].
     PanicAndThenHang,
+    /// Takes [`CACHE`]. With `true`, it panics under that lock.
+    UseCache(bool),
 }
 
 impl<const VERSION: u32, const IS_CORRECTED: bool> StateMachine for Faulty<VERSION, IS_CORRECTED> {
@@ -53,6 +56,11 @@ impl<const VERSION: u32, const IS_CORRECTED: bool> StateMachine for Faulty<VERSI
         if matches!(command, Command::PanicAndThenHang) {
             assert!(HAS_PANICKED.swap(true, Ordering::Relaxed), "a planted panic");
             RELEASED.wait();
+            return self.sum;
+        }
+        if let Command::UseCache(panics) = command {
+            let _held = CACHE.lock().unwrap();
+            assert!(!panics, "a planted panic");
             return self.sum;
         }
         self.sum += 1;
@@ -125,14 +133,40 @@ async fn clients_watchers_and_leader_tasks_continue_across_a_drop() {
 }
 
 #[actix_rt::test]
-async fn the_setting_restarts_a_spawned_node_and_is_refused_by_another_one() {
+async fn the_setting_restarts_a_node() {
     let cluster = Cluster::init::<Faulty>(1);
     fs::write(cluster.folder(1).join("settings.toml"), "restart_after_panics = true").unwrap();
-    let refused = cluster.builder::<Faulty>(1).start().await;
-    assert!(matches!(refused, Err(StartError::CannotRestart)));
-
     let node = cluster.builder::<Faulty>(1).spawn_typed().await.unwrap().with_timeout(PATIENCE);
     assert_eq!(node.client().execute(&Command::AddAndPanic).await, Err(ClientError::Dropped));
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_poisoned_static_ends_the_handle_and_no_valid_command_is_dropped() {
+    let cluster = Cluster::init::<Faulty>(1);
+    // A new process has new statics.
+    let new_process = async || {
+        CACHE.clear_poison();
+        spawn_all::<Faulty>(&cluster).await.remove(0)
+    };
+    let await_end = async |node: NodeOf<Faulty>| {
+        let failure = timeout(PATIENCE, node.failed()).await.unwrap();
+        assert_says(&failure, &["only a new process can continue", "PoisonError"]);
+        node.stop().await;
+    };
+    let node = new_process().await;
+    assert!(node.client().execute(&Command::UseCache(true)).await.is_err());
+    await_end(node).await;
+
+    // This process drops the failing command, and is then left with the poison.
+    let node = new_process().await;
+    assert_eq!(node.client().execute(&Command::Add).await, Ok(1));
+    assert!(node.client().execute(&Command::UseCache(false)).await.is_err());
+    await_end(node).await;
+
+    let node = new_process().await;
+    assert_eq!(node.client().execute(&Command::Add).await, Ok(2));
+    assert_eq!(node.client().health().await.drops.count, 1);
     node.stop().await;
 }
 

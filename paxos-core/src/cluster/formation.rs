@@ -1,9 +1,9 @@
-//! The rules by which a list of peers forms a cluster. See `docs/internals/formation.md`.
+//! The rules by which an order forms a cluster from a list of peers. See `docs/internals/formation.md`.
 //!
 //! One peer founds the cluster as its only voter. The others are its learners, and get their data
 //! directories through a rejoin. One change then promotes them all, and opens the cluster.
 
-use crate::base::ids::{NodeId, Slot};
+use crate::base::ids::Slot;
 use crate::cluster::membership::{Configurations, MemberRole, Membership, MembershipError};
 
 /// [`Membership::snapshot_replicas`] has this value until the promotion. No rule tells it from 1,
@@ -65,19 +65,10 @@ pub fn refuses_clients(configurations: &Configurations, next: Slot) -> bool {
     configurations.from(next).any(is_forming)
 }
 
-/// Whether the cluster could work without any listed peer. These peers could then lose their disks,
-/// and found a second cluster beside it.
-pub fn works_without_listed(membership: &Membership, is_listed: impl Fn(&str) -> bool) -> bool {
-    let members = membership.members.iter();
-    let unlisted = members.filter(|(_, member)| !is_listed(&member.address));
-    let unlisted: Vec<NodeId> = unlisted.map(|(node, _)| *node).collect();
-    membership.quorums.is_phase1(&unlisted) || membership.quorums.is_phase2(&unlisted)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::quorums::Quorums;
+    use crate::base::ids::NodeId;
 
     fn voters(count: u64) -> Membership {
         Membership::of_voters((1..=count).map(|node| (NodeId(node), format!("h{node}")))).unwrap()
@@ -104,14 +95,5 @@ mod tests {
     fn a_single_peer_and_a_chosen_single_voter_are_open() {
         assert!(!is_forming(&founding_membership(&voters(1)).unwrap()));
         assert!(!is_forming(&voters(2).with_role(NodeId(2), MemberRole::Learner).unwrap()));
-    }
-
-    #[test]
-    fn unlisted_voters_must_be_no_quorum_of_either_phase() {
-        let is_listed = |address: &str| address <= "h3";
-        assert!(!works_without_listed(&voters(6), is_listed));
-        assert!(works_without_listed(&voters(7), is_listed));
-        let quorums = Quorums::flexible((1..=5).map(NodeId), 4, 2).unwrap();
-        assert!(works_without_listed(&Membership { quorums, ..voters(5) }, is_listed));
     }
 }

@@ -18,6 +18,7 @@ pub(crate) mod drops;
 pub(crate) mod error;
 mod event_stream;
 mod failover;
+pub(crate) mod founding;
 pub(crate) mod health;
 mod inquiry;
 mod key_limits;

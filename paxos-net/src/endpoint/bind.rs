@@ -105,8 +105,8 @@ pub enum BindError {
     },
     /// The address belongs to another host.
     #[error(
-        "{address} is not an address of this host: if the host has moved, change the address of \
-         the node in the cluster file; otherwise choose one with --bind"
+        "{address} is not an address of this host: if the host has moved, correct the address of \
+         the node. Behind NAT, choose the address to listen on with --bind or PAXOS_BIND"
     )]
     OtherHost {
         /// The address to listen on.

@@ -8,6 +8,7 @@ mod accept;
 mod bind;
 pub(crate) mod dial;
 mod driver;
+pub(crate) mod incoming_order;
 pub(crate) mod state;
 pub(crate) mod waiting;
 

@@ -1,4 +1,5 @@
-//! The port of a node that has no cluster yet. It answers discoveries, and refuses all else.
+//! The port of a node that has no cluster yet. It answers discoveries, takes the order to found a
+//! cluster, and refuses all else.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -6,17 +7,21 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use paxos_core::NodeId;
 use paxos_core::membership::MEMBERS_MAX;
-use quinn::{AsyncUdpSocket, Incoming};
+use paxos_core::{ClusterId, NodeId};
+use quinn::crypto::rustls::HandshakeData;
+use quinn::{AsyncUdpSocket, Connection, Incoming};
+use tokio::sync::{Notify, Semaphore, mpsc};
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{Instant, timeout};
 
 use crate::endpoint::bind::{BindError, endpoint_config, open_socket};
 use crate::endpoint::driver::EndpointRuntime;
+use crate::endpoint::incoming_order::IncomingOrder;
 use crate::endpoint::port_released;
 use crate::endpoint::state::certificate::server_config;
 use crate::pki::credentials::Credentials;
+use crate::pki::identity::node_of_server_name;
 use crate::transport::addresses::canonical;
 use crate::transport::congestion::CongestionControl;
 use crate::transport::limits::Limits;
@@ -24,11 +29,12 @@ use crate::transport::network::{Network, SOCKET_BUFFER_BYTES};
 use crate::transport::tls;
 use crate::wire::codec::Protocol;
 use crate::wire::discovery::{DISCOVERY_ALPN, WaitingPeer};
+use crate::wire::founding::FOUNDING_ALPN;
 
 /// The maximum number of connections. Each peer may have several.
 const CONNECTIONS_MAX: usize = 1024;
 
-/// Time limit for one connection.
+/// Time limit for one connection, until it has delivered an order.
 const CONNECTION_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A member dials at least once per second. After this time without a dial, it counts as gone.
@@ -44,15 +50,40 @@ pub struct WaitingEndpoint {
     socket: Arc<dyn AsyncUdpSocket>,
     runtime: Arc<EndpointRuntime>,
     accepting: JoinHandle<()>,
+    orders: mpsc::UnboundedReceiver<IncomingOrder>,
 }
 
-/// The addresses that have recently dialled this node as their peer. They have proved nothing, so
-/// they can only delay a founding. Clones share them.
+/// The attempt of a member to reach another one at this port. It proves nothing, because the
+/// handshake ends before the certificates are sent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct MemberDial {
+    /// The cluster in the server name.
+    pub cluster: ClusterId,
+    /// The node in the server name: the caller expects that node here.
+    pub node: NodeId,
+    /// The address of the caller.
+    pub from: SocketAddr,
+}
+
+/// The dials of the last seconds. Only an endpoint adds to them. Clones share them.
 #[derive(Clone, Debug, Default)]
-pub struct DiallingMembers(Arc<Mutex<BTreeMap<SocketAddr, Instant>>>);
+pub struct MemberDials {
+    last_seen: Arc<Mutex<BTreeMap<MemberDial, Instant>>>,
+    added: Arc<Notify>,
+}
+
+/// What the connections of an endpoint share.
+#[derive(Clone)]
+struct Reception {
+    dials: MemberDials,
+    answer: WaitingAnswer,
+    /// It has one permit, which bounds the channel too.
+    turns: Arc<Semaphore>,
+    orders: mpsc::UnboundedSender<IncomingOrder>,
+}
 
 impl WaitingEndpoint {
-    /// Listens on `address`, and notes in `dialling` the members that dial it.
+    /// Listens on `address`, and notes the `dials` of members.
     ///
     /// # Errors
     /// See [`BindError`].
@@ -60,7 +91,7 @@ impl WaitingEndpoint {
         address: SocketAddr,
         network: &Network,
         credentials: &Credentials,
-        dialling: DiallingMembers,
+        dials: MemberDials,
         answer: WaitingAnswer,
     ) -> Result<Self, BindError> {
         let socket = open_socket(address, network, SOCKET_BUFFER_BYTES)?;
@@ -80,8 +111,19 @@ impl WaitingEndpoint {
             runtime.clone(),
         )
         .map_err(|error| BindError::Io { address, error })?;
-        let accepting = tokio::spawn(accept(quic.clone(), dialling, answer));
-        Ok(WaitingEndpoint { quic, socket, runtime, accepting })
+        let (sender, orders) = mpsc::unbounded_channel();
+        let turns = Arc::new(Semaphore::new(1));
+        let reception = Reception { dials, answer, turns, orders: sender };
+        let accepting = tokio::spawn(accept(quic.clone(), reception));
+        Ok(WaitingEndpoint { quic, socket, runtime, accepting, orders })
+    }
+
+    /// Waits for the order of an admin. Others are refused until this one is answered or dropped.
+    pub async fn next_order(&mut self) -> IncomingOrder {
+        match self.orders.recv().await {
+            Some(order) => order,
+            None => std::future::pending().await,
+        }
     }
 
     /// Gives no further answer, and waits until the port is free.
@@ -100,53 +142,67 @@ impl Drop for WaitingEndpoint {
     }
 }
 
-impl DiallingMembers {
-    /// The addresses, sorted.
-    pub fn addresses(&self) -> Vec<String> {
-        let mut dials = self.0.lock();
+impl MemberDials {
+    /// The dials, sorted.
+    pub fn recent(&self) -> Vec<MemberDial> {
+        let mut dials = self.last_seen.lock();
         dials.retain(|_, last| last.elapsed() < DIAL_MEMORY);
-        dials.keys().map(ToString::to_string).collect()
+        dials.keys().copied().collect()
     }
 
-    fn add(&self, address: SocketAddr) {
-        let mut dials = self.0.lock();
-        if dials.len() < MEMBERS_MAX || dials.contains_key(&address) {
-            dials.insert(address, Instant::now());
+    /// Completes once a dial has arrived that is no repetition of a recent one.
+    pub async fn added(&self) {
+        self.added.notified().await;
+    }
+
+    fn add(&self, dial: MemberDial) {
+        let mut dials = self.last_seen.lock();
+        let has_room = dials.len() < MEMBERS_MAX || dials.contains_key(&dial);
+        if has_room && dials.insert(dial, Instant::now()).is_none() {
+            self.added.notify_one();
         }
     }
 }
 
-async fn accept(quic: quinn::Endpoint, dialling: DiallingMembers, answer: WaitingAnswer) {
+async fn accept(quic: quinn::Endpoint, reception: Reception) {
     let mut connections = JoinSet::new();
     while let Some(incoming) = quic.accept().await {
         while connections.try_join_next().is_some() {}
         if connections.len() < CONNECTIONS_MAX {
-            connections.spawn(timeout(
-                CONNECTION_TIMEOUT,
-                serve(incoming, dialling.clone(), answer.clone()),
-            ));
+            connections.spawn(timeout(CONNECTION_TIMEOUT, reception.clone().serve(incoming)));
         } else {
             incoming.refuse();
         }
     }
 }
 
-async fn serve(incoming: Incoming, dialling: DiallingMembers, answer: WaitingAnswer) -> Option<()> {
-    let from = canonical(incoming.remote_address());
-    let mut connecting = incoming.accept().ok()?;
-    let alpn = tls::alpn_of(connecting.handshake_data().await.ok()?)?;
-    if alpn != DISCOVERY_ALPN.as_bytes() {
-        if let Some((Protocol::Peer, _)) = Protocol::of_alpn(&alpn) {
-            dialling.add(from);
+impl Reception {
+    async fn serve(self, incoming: Incoming) -> Option<()> {
+        let from = canonical(incoming.remote_address());
+        let mut connecting = incoming.accept().ok()?;
+        let hello = connecting.handshake_data().await.ok()?.downcast::<HandshakeData>().ok()?;
+        let alpn = hello.protocol?;
+        if alpn == DISCOVERY_ALPN.as_bytes() {
+            return self.answer_discovery(connecting.await.ok()?).await;
         }
-        return None;
+        if alpn == FOUNDING_ALPN.as_bytes() {
+            let order = IncomingOrder::accept(connecting.await.ok()?, self.turns).await?;
+            return self.orders.send(order).ok();
+        }
+        if let Some((Protocol::Peer, _)) = Protocol::of_alpn(&alpn) {
+            let (cluster, node) = node_of_server_name(&hello.server_name?)?;
+            self.dials.add(MemberDial { cluster, node, from });
+        }
+        None
     }
-    let connection = connecting.await.ok()?;
-    // The answer must be newer than the question.
-    let (mut send, _question) = connection.accept_bi().await.ok()?;
-    let text = serde_json::to_vec(&answer()).ok()?;
-    send.write_all(&text).await.ok()?;
-    send.finish().ok()?;
-    connection.closed().await;
-    Some(())
+
+    async fn answer_discovery(&self, connection: Connection) -> Option<()> {
+        // The answer must be newer than the question.
+        let (mut send, _question) = connection.accept_bi().await.ok()?;
+        let text = serde_json::to_vec(&(self.answer)()).ok()?;
+        send.write_all(&text).await.ok()?;
+        send.finish().ok()?;
+        connection.closed().await;
+        Some(())
+    }
 }

@@ -131,6 +131,13 @@ pub fn server_name(cluster: ClusterId, node: NodeId) -> String {
     format!("peer-{}.{cluster}.paxos.internal", node.0)
 }
 
+/// The cluster and the node that a [`server_name`] stands for.
+pub(crate) fn node_of_server_name(name: &str) -> Option<(ClusterId, NodeId)> {
+    let ids = name.strip_prefix("peer-")?.strip_suffix(".paxos.internal")?;
+    let (node, cluster) = ids.split_once('.')?;
+    Some((cluster.parse().ok()?, NodeId(node.parse().ok()?)))
+}
+
 /// Whether the role with this name, as printed by [`IdentityRole`], may manage the cluster. Only
 /// admins may.
 pub fn is_admin(name: &str) -> bool {

@@ -79,7 +79,19 @@ impl SecretAuthority {
     /// # Errors
     /// See [`Authority::issue_for`].
     pub fn credentials(&self, identity: &Identity) -> Result<Credentials, CertsError> {
-        Ok(Credentials::of_leaf(&self.own_leaf(identity, &[], &self.authority.new_key()?)?)?)
+        self.credentials_with_names(identity, &[])
+    }
+
+    /// Like [`SecretAuthority::credentials`], for a server that HTTPS clients call by these names.
+    ///
+    /// # Errors
+    /// See [`Authority::issue_for`].
+    pub fn credentials_with_names(
+        &self,
+        identity: &Identity,
+        names: &[HostName],
+    ) -> Result<Credentials, CertsError> {
+        Ok(Credentials::of_leaf(&self.own_leaf(identity, names, &self.authority.new_key()?)?)?)
     }
 
     /// Gives the folder of a node a current certificate. It writes nothing if the folder has one,

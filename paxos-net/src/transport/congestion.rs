@@ -9,7 +9,7 @@ use paxos_core::LinkMeasurement;
 use quinn::Connection;
 use quinn::congestion::{BbrConfig, Controller, ControllerFactory, CubicConfig, NewRenoConfig};
 use quinn_proto::RttEstimator;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 
 use crate::transport::round_trips::{QuicEstimate, RoundTrips};
 
@@ -20,7 +20,7 @@ const ACKED_PER_LOST: u64 = 32;
 const TOLERANCE_BYTES: u64 = 12_000;
 
 /// How a connection finds the rate at which it may send.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 #[non_exhaustive]
 pub enum CongestionControl {

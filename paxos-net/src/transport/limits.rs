@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quinn::{AckFrequencyConfig, Connection, IdleTimeout, ServerConfig, TransportConfig, VarInt};
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 
 use crate::transport::congestion::CongestionControl;
 
@@ -15,7 +15,7 @@ use crate::transport::congestion::CongestionControl;
 /// raised if it belongs to a peer. Settings that cannot change on a live connection (idle timeouts,
 /// the window of one stream) have values that suit both. QUIC uses the smaller idle timeout of the
 /// two ends, so the dialing side decides.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Limits {
     /// A connection to a peer is closed after this time without packets. Default: 5 s.

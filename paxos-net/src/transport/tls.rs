@@ -24,6 +24,7 @@ use crate::pki::identity::{Identity, IdentityRole};
 use crate::transport::tls::verifier::ChainVerifier;
 use crate::wire::codec::{ALPNS, Codec, Protocol};
 use crate::wire::discovery::DISCOVERY_ALPN;
+use crate::wire::founding::FOUNDING_ALPN;
 
 /// Why credentials cannot be used for TLS.
 #[derive(Debug, Error)]
@@ -54,10 +55,10 @@ pub(crate) fn dialing(
 }
 
 /// The configuration of a node that waits for its peers. It completes a handshake only to answer
-/// a discovery, but must learn what the other end has asked for.
+/// a discovery or an order, but must learn what the other end has asked for.
 pub(crate) fn waiting(credentials: &Credentials) -> Result<QuicServerConfig, TlsError> {
     let mut config = server_config(credentials)?;
-    config.alpn_protocols.insert(0, DISCOVERY_ALPN.into());
+    config.alpn_protocols.splice(..0, [DISCOVERY_ALPN.into(), FOUNDING_ALPN.into()]);
     Ok(config.try_into()?)
 }
 
@@ -66,6 +67,18 @@ pub(crate) fn waiting(credentials: &Credentials) -> Result<QuicServerConfig, Tls
 pub(crate) fn discovering(credentials: &Credentials) -> Result<QuicClientConfig, TlsError> {
     let mut config = client_config(credentials, Protocol::Client.alpn(Codec::Binary))?;
     config.alpn_protocols.push(DISCOVERY_ALPN.into());
+    for_any_node(config, credentials)
+}
+
+/// The configuration with which an admin orders a founding. Only a node that waits accepts it.
+pub(crate) fn ordering(credentials: &Credentials) -> Result<QuicClientConfig, TlsError> {
+    for_any_node(client_config(credentials, FOUNDING_ALPN)?, credentials)
+}
+
+fn for_any_node(
+    mut config: ClientConfig,
+    credentials: &Credentials,
+) -> Result<QuicClientConfig, TlsError> {
     let verifier = chain_verifier(credentials)?.for_any_node();
     config.dangerous().set_certificate_verifier(Arc::new(verifier));
     Ok(config.try_into()?)

@@ -23,15 +23,45 @@ pub struct WaitingPeer {
     pub address: String,
     /// It changes whenever the node may have had data, and is never stored.
     pub nonce: u64,
-    /// What all peers of a new cluster must agree on.
+    /// Its configuration.
     pub terms: FormationTerms,
-    /// Why no cluster may be founded with this node; `None` if it is empty and has no objection.
+    /// Invariant: this is never `None`. A node of release 0.5.0 founds a cluster by itself once no
+    /// peer has an objection.
     pub objection: Option<String>,
     /// Why it waits, for people.
     pub reason: String,
+    /// `None` if the node runs release 0.5.0, which takes no order.
+    #[serde(default)]
+    pub founding: Option<FoundingStance>,
 }
 
-/// What all peers of a new cluster must agree on.
+/// What decides whether an order may found a cluster with a node.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FoundingStance {
+    /// Why it may not; `None` if the node is empty.
+    pub obstacle: Option<String>,
+    /// The clock of the node, in seconds since 1970.
+    pub date_s: u64,
+}
+
+impl WaitingPeer {
+    /// The answer of a node with this entry.
+    pub fn new(
+        address: String,
+        nonce: u64,
+        terms: FormationTerms,
+        founding: FoundingStance,
+        reason: String,
+    ) -> Self {
+        let objection = "runs a newer release, in which only `init` or `restore` founds a cluster: \
+                         upgrade this host";
+        let objection = Some(objection.to_owned());
+        WaitingPeer { address, nonce, terms, objection, reason, founding: Some(founding) }
+    }
+}
+
+/// The configuration of a waiting node. All peers of a new cluster must have the same list, service
+/// and policy.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FormationTerms {
     /// The list.
@@ -40,11 +70,11 @@ pub struct FormationTerms {
     pub service: String,
     /// The name of the election policy.
     pub policy: String,
-    /// Whether the cluster begins with a backup.
+    /// Whether the node has `PAXOS_RESTORE` or `PAXOS_RESTORE_UNTIL`, and so refuses `init`.
     pub restores: bool,
 }
 
-/// How a node that has started from a list of peers would act after the loss of its disk.
+/// The variables of a node that has started from a list of peers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct PeerDetails {

@@ -8,6 +8,7 @@ pub(crate) mod discovery;
 pub(crate) mod drops;
 pub(crate) mod extension;
 pub(crate) mod finding;
+pub(crate) mod founding;
 pub mod frame;
 mod large_frames;
 mod peer_list;

@@ -24,6 +24,7 @@ pub struct DiskDelays {
 }
 
 /// Generates the durations of syncs for all disks of a run.
+#[derive(Clone)]
 pub struct Syncs {
     durations: Range<Duration>,
     slow: Arc<AtomicBool>,

@@ -6,7 +6,11 @@
 //! the program is a corrected one.
 
 use std::hint::black_box;
+use std::sync::Mutex;
 use std::{env, io, process, thread};
+
+/// Each counter of the kind `cache` takes this lock, and `cache-bad` panics under it.
+static CACHE: Mutex<()> = Mutex::new(());
 
 /// Fails as the name of this counter asks, if `FAILS` allows it. `abort`, `overflow` and
 /// `allocation` abort the process, and `hang` never returns.
@@ -15,7 +19,7 @@ use std::{env, io, process, thread};
 /// For `database`. The caller makes it an error of its database.
 ///
 /// # Panics
-/// For `panic`.
+/// For `panic`, and for `cache-bad`.
 pub fn fail_at(counter: &str) -> io::Result<()> {
     let kind = counter.split_once('-').map_or(counter, |(kind, _)| kind);
     let list = env::var("FAILS").unwrap_or_default();
@@ -24,6 +28,10 @@ pub fn fail_at(counter: &str) -> io::Result<()> {
     }
     match kind {
         "panic" => panic!("a planted panic at {counter}"),
+        "cache" => {
+            let _held = CACHE.lock().expect("no command has panicked under it");
+            assert_ne!(counter, "cache-bad", "a planted panic under a lock");
+        }
         "abort" => process::abort(),
         "overflow" => recurse(),
         "allocation" => drop(black_box(Vec::<u8>::with_capacity(usize::MAX / 4))),

@@ -1,7 +1,6 @@
-//! Clusters that form themselves from a list of peers and a secret.
+//! Clusters of hosts with a list of peers and a secret: their members, credentials and folders.
 
 use std::fs;
-use std::os::unix::fs::PermissionsExt;
 
 use paxos_tests::processes::output::run_command;
 use paxos_tests::processes::until;
@@ -15,33 +14,14 @@ fn voters(hosts: &PeerHosts) -> usize {
 }
 
 #[test]
-fn hosts_wait_with_a_reason_and_then_form_grow_and_replace_a_disk() {
+fn a_lost_disk_rejoins_by_itself_and_a_further_host_only_after_members_add() {
     let mut hosts = PeerHosts::new("counter", 4, 3);
-    // These quorums are invalid for the longer list, but apply only at the founding.
+    // These quorums are invalid for four voters, but apply only at the founding.
     hosts.set("PAXOS_SETTINGS", "{ phase1 = 2, phase2 = 2 }");
-    hosts.start_all([1, 2]);
-    let third = hosts.addresses[2].clone();
-    hosts.await_log(1, &third);
-    let waiting = hosts.run(&["incr", "hits", "--timeout", "3s"]);
-    waiting.assert_error(69, &[&third]);
-    for (name, value, reason) in [
-        ("PAXOS_SECRET", OTHER_SECRET, "has another secret"),
-        ("PAXOS_PEERS", &hosts.addresses.join(","), "has another list"),
-    ] {
-        let mut command = hosts.serve_command(3);
-        command.env(name, value);
-        hosts.start_as(3, command);
-        hosts.await_log(1, &format!("{third} {reason}"));
-    }
-    assert!(!hosts.folder(1).join("data").exists());
-
-    hosts.start(3);
+    hosts.start_all(1..=3);
+    hosts.call(&["init"]);
     assert_eq!(hosts.call(&["incr", "hits"]), "1");
     assert_eq!(voters(&hosts), 3);
-    let pin = format!("PAXOS_CLUSTER_ID={}", hosts.cluster_id(1));
-    hosts.await_log(1, "FOUNDED A NEW CLUSTER");
-    hosts.await_log(1, &pin);
-    until("doctor passes", || hosts.run(&["doctor"]).ok());
 
     let trust = || fs::read_to_string(hosts.folder(2).join("ca.pem")).unwrap();
     let before = trust();
@@ -50,28 +30,32 @@ fn hosts_wait_with_a_reason_and_then_form_grow_and_replace_a_disk() {
     run_command(second_process).assert_error(78, &["another process"]);
     assert_eq!(trust(), before);
 
+    // The dial names the node, so the spelling of its own entry does not matter.
     hosts.lose_disk(1);
     let doctor = hosts.run(&["doctor"]);
     assert!(doctor.stdout.contains("node 1"), "{}", doctor.stdout);
     assert!(!doctor.stderr.contains("PAXOS_SETTINGS"), "no setting helps a node that is down");
-    hosts.start(1);
+    let mut respelled = hosts.serve_command(1);
+    respelled.env("PAXOS_ADDRESS", hosts.addresses[0].replace("127.0.0.1", "localhost"));
+    respelled.env("PAXOS_BIND", &hosts.addresses[0]);
+    hosts.start_as(1, respelled);
     until("the founder has rejoined", || hosts.run(&["get", "hits", "--via", "1"]).ok());
     hosts.await_health();
     assert_eq!(hosts.cluster_id(1), hosts.cluster_id(2));
     hosts.await_log(1, LOSS);
 
+    let fourth = hosts.addresses[3].clone();
     hosts.start(4);
-    hosts.await_log(4, "stays a learner until PAXOS_PEERS lists it");
+    hosts.await_log(4, &format!("run `members add {fourth}`"));
+    assert!(!hosts.call(&["members", "list"]).contains(&fourth));
+    hosts.call(&["members", "add", &fourth]);
+    hosts.await_log(4, "joins cluster");
+    until("the fourth host is promoted", || hosts.run(&["members", "promote", "4"]).ok());
+    until("the fourth host votes", || (voters(&hosts) == 4).then_some(()));
     assert!(
         [2, 3, 4].iter().all(|host| !hosts.log(*host).contains(LOSS)),
         "they have lost nothing"
     );
-    hosts.list(4);
-    hosts.start(4);
-    until("the fourth host votes", || (voters(&hosts) == 4).then_some(()));
-    until("its intent is gone", || {
-        (!hosts.folder(4).join("promotion.json").exists()).then_some(())
-    });
     assert_eq!(hosts.call(&["incr", "hits"]), "2");
     let load = hosts.call(&["torture", "--cluster", "peers", "--clients", "1", "--ops", "4"]);
     assert!(load.ends_with("acknowledged 3, counter 3, lost 0, doubled 0"), "{load}");
@@ -85,90 +69,51 @@ fn hosts_wait_with_a_reason_and_then_form_grow_and_replace_a_disk() {
 }
 
 #[test]
-fn after_the_loss_of_all_disks_an_id_forbids_a_founding_and_a_backup_restores() {
-    let mut hosts = PeerHosts::new("lock", 2, 2);
-    let token = |hosts: &PeerHosts, name: &str| {
-        let granted = hosts.call(&["acquire", name, "--ttl", "1h", "-o", "json"]);
-        serde_json::from_str::<serde_json::Value>(&granted).unwrap()["token"].as_u64().unwrap()
-    };
-    hosts.start_all(1..=2);
-    token(&hosts, "saved");
-    hosts.call(&["backup", "backup"]);
-    let lost_token = token(&hosts, "lost");
-    let former = hosts.cluster_id(1);
-    let lose_all = |hosts: &mut PeerHosts| {
-        hosts.kill_all();
-        (1..=2).for_each(|host| hosts.lose_disk(host));
-    };
+fn a_clone_gets_no_life_and_a_late_volume_brings_its_node_back() {
+    let mut hosts = PeerHosts::new("counter", 4, 3);
+    hosts.start_all(1..=3);
+    hosts.call(&["init"]);
+    hosts.call(&["incr", "hits"]);
+    let mut clone = hosts.serve_command(4);
+    clone.env("PAXOS_ADDRESS", &hosts.addresses[2]).env("PAXOS_BIND", &hosts.addresses[3]);
+    hosts.start_as(4, clone);
+    hosts.await_log(4, "runs on another host");
+    hosts.kill(3);
+    hosts.await_log(4, "has dialled this host as node 3");
 
-    hosts.lose_disk(2);
-    hosts.start(2);
-    hosts.await_log(2, "it needs a quorum of the members");
-    until("status names the empty host", || {
-        let status = hosts.run(&["status"]);
-        (status.stdout + &status.stderr).contains("it has no data, and waits").then_some(())
-    });
-    until("doctor names the empty host", || {
-        hosts.run(&["doctor"]).stdout.contains("node 2: it has no data, and waits").then_some(())
-    });
+    // With `rejoin` off, an empty mount point does no harm.
+    fs::rename(hosts.folder(3), hosts.path("volume")).unwrap();
+    let mut careful = hosts.serve_command(3);
+    careful.env("PAXOS_REJOIN", "false");
+    hosts.start_as(3, careful);
+    hosts.await_log(3, "`rejoin` is off");
+    assert!(!hosts.folder(3).join("data").exists());
 
-    // One host with the id, or with damaged data, suffices.
-    lose_all(&mut hosts);
-    hosts.set("PAXOS_RESTORE", hosts.path("backup").to_str().unwrap());
-    let mut pinned = hosts.serve_command(2);
-    pinned.env("PAXOS_CLUSTER_ID", &former);
-    hosts.start_as(2, pinned);
-    hosts.start(1);
-    hosts.await_log(1, "has PAXOS_CLUSTER_ID");
-    fs::create_dir_all(hosts.folder(2).join("data/snapshots")).unwrap();
-    hosts.start(2);
-    hosts.await_log(1, "has damaged data");
-
-    hosts.lose_disk(2);
-    hosts.start(2);
-    let restored_token = token(&hosts, "lost");
-    assert!(restored_token > lost_token);
-    assert!(hosts.call(&["list"]).contains("saved"));
-    assert_ne!(hosts.cluster_id(1), former);
-
-    // Hosts with data ignore the backup, also where Kubernetes has opened their files.
-    hosts.kill_all();
-    fs::remove_dir_all(hosts.path("backup")).unwrap();
-    for path in ["data", "key.pem"] {
-        fs::set_permissions(hosts.folder(1).join(path), fs::Permissions::from_mode(0o777)).unwrap();
-    }
-    hosts.start_all(1..=2);
-    assert!(hosts.call(&["list"]).contains("lost"));
-    hosts.kill_all();
-    let mut pinned = hosts.serve_command(1);
-    pinned.env("PAXOS_CLUSTER_ID", &former);
-    run_command(pinned).assert_error(78, &["has the data of cluster"]);
-
-    lose_all(&mut hosts);
-    hosts.start(2);
-    run_command(hosts.serve_command(1)).assert_error(74, &["PAXOS_RESTORE"]);
-    hosts.set("PAXOS_RESTORE", "");
-    let mut limited = hosts.serve_command(2);
-    limited.env("PAXOS_RESTORE_UNTIL", "5");
-    hosts.start_as(2, limited);
-    hosts.start(1);
-    hosts.await_log(1, "without PAXOS_RESTORE");
-    hosts.start_all(1..=2);
-    assert!(token(&hosts, "saved") > restored_token);
+    // Otherwise the host rejoins, so that its volume then has a former life.
+    hosts.start(3);
+    hosts.await_health();
+    hosts.lose_disk(3);
+    fs::rename(hosts.path("volume"), hosts.folder(3)).unwrap();
+    hosts.start(3);
+    hosts.await_log(3, "joins cluster");
+    hosts.await_health();
+    assert!(hosts.folder(3).join("data/damaged-1/identity.json").exists());
+    assert_eq!(hosts.call(&["get", "hits", "--via", "3"]), "1");
+    assert_eq!(fs::read_dir(hosts.folder(4)).unwrap().count(), 0);
 }
 
 #[test]
-fn a_service_with_a_database_forms_and_restores() {
-    let mut hosts = PeerHosts::new("sql", 2, 2);
-    hosts.start_all(1..=2);
-    hosts.call(&["exec", "CREATE TABLE t (n); INSERT INTO t VALUES (7)"]);
-    hosts.call(&["backup", "backup"]);
+fn hosts_that_have_exchanged_their_volumes_find_each_other() {
+    let mut hosts = PeerHosts::formed("counter");
+    hosts.call(&["incr", "hits"]);
     hosts.kill_all();
-    (1..=2).for_each(|host| hosts.lose_disk(host));
-    hosts.set("PAXOS_RESTORE", hosts.path("backup").to_str().unwrap());
-    hosts.start_all(1..=2);
-    hosts.await_health();
-    assert!(hosts.call(&["select", "SELECT n FROM t", "--via", "2"]).ends_with('7'));
+    let places = [hosts.path("spare"), hosts.folder(1), hosts.folder(2), hosts.folder(3)];
+    for [to, from] in places.array_windows() {
+        fs::rename(from, to).unwrap();
+    }
+    fs::rename(&places[0], &places[3]).unwrap();
+    hosts.start_all(1..=3);
+    assert_eq!(hosts.call(&["incr", "hits"]), "2");
 }
 
 #[test]
@@ -271,10 +216,11 @@ fn a_wrong_variable_or_folder_is_named_and_founds_nothing() {
         ("PAXOS_SECRET", "hunter2", "64 hexadecimal digits"),
         ("PAXOS_PEERS", "h1,h2", "host:port"),
         ("PAXOS_ADDRESS", "", "are all on this host"),
-        ("PAXOS_DIR", "missing", "there is no folder"),
         ("PAXOS_DIR", "of-init", "no node has generated"),
         ("PAXOS_DIR", "of-init/node-1/data", "is a data directory"),
-        ("PAXOS_DATA_DIR", "unmounted/data", "there is no folder"),
+        ("PAXOS_DATA_DIR", "host-1", "the same folder as PAXOS_DIR"),
+        ("PAXOS_REJOIN", "perhaps", "true"),
+        ("PAXOS_BIND", "7400", "IP:PORT"),
         ("PAXOS_CLUSTER_ID", "7", "32 hexadecimal digits"),
         ("PAXOS_SETTINGS", "priorty = 3", "priorty"),
     ] {
@@ -283,8 +229,4 @@ fn a_wrong_variable_or_folder_is_named_and_founds_nothing() {
         run_command(command).assert_error(78, &[name, text]);
     }
     assert_eq!(fs::read_dir(hosts.folder(1)).unwrap().count(), 0);
-    let mut alone = hosts.serve_command(1);
-    alone.env("PAXOS_PEERS", &hosts.addresses[0]).env("PAXOS_SETTINGS", "phase2 = 3");
-    run_command(alone).assert_error(78, &["PAXOS_SETTINGS", "3"]);
-    assert!(!hosts.folder(1).join("data").exists());
 }

@@ -1,4 +1,4 @@
-//! Hosts on loopback that form their cluster from variables.
+//! Hosts on loopback that have a list of peers and a secret.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -40,6 +40,7 @@ impl PeerHosts {
     pub fn formed(app: &'static str) -> Self {
         let mut hosts = Self::new(app, 3, 3);
         hosts.start_all(1..=3);
+        hosts.call(&["init"]);
         hosts.await_health();
         hosts
     }
@@ -89,6 +90,10 @@ impl PeerHosts {
         for host in hosts {
             self.start(host);
         }
+    }
+
+    pub fn kill(&mut self, host: usize) {
+        self.running.remove(&host);
     }
 
     pub fn kill_all(&mut self) {

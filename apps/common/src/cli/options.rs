@@ -291,7 +291,7 @@ pub fn parse_seconds(text: &str) -> Result<Duration, String> {
 }
 
 /// Parses a timeout, which must not be zero.
-fn parse_timeout(text: &str) -> Result<Duration, String> {
+pub(crate) fn parse_timeout(text: &str) -> Result<Duration, String> {
     match parse_seconds(text) {
         Ok(Duration::ZERO) => Err("the timeout must not be zero: use 5s, for example".to_owned()),
         Ok(timeout) => Ok(timeout),

@@ -28,8 +28,8 @@ use crate::subcommands::status::StatusCommand;
 
 const INIT_EXAMPLES: &str = "\
 Examples:
+  {app} init    # with PAXOS_PEERS and PAXOS_SECRET, once all hosts run `serve`
   {app} init --nodes 127.0.0.1:7401,127.0.0.1:7402,127.0.0.1:7403 --dir my-cluster
-  {app} init --nodes h1:7400,h2:7400,h3:7400
   {app} init --nodes h1:7400,h2:7400,h3:7400,h4:7400,h5:7400 --priorities 1=2,2=1 --phase2 2";
 
 const SERVE_EXAMPLES: &str = "\
@@ -100,8 +100,8 @@ Examples:
 
 const RESTORE_EXAMPLES: &str = "\
 Examples:
-  {app} restore my-backup --nodes h1:7400,h2:7400,h3:7400 --dir new
-  {app} restore /var/backups/{app} --until 2027-01-05T14:30:00Z --nodes 127.0.0.1:7501
+  {app} restore my-backup    # with PAXOS_PEERS and PAXOS_SECRET, once all hosts run `serve`
+  {app} restore /var/backups/{app} --until 2027-01-05T14:30:00Z
   {app} restore - --nodes h1:7400 --dir alone < backup.tar";
 
 const LOG_EXAMPLES: &str = "\
@@ -125,19 +125,24 @@ Examples:
 /// The commands that operate a cluster of any service. An app flattens them into its own commands.
 #[derive(Debug, Subcommand)]
 pub enum ClusterCommand {
-    /// Create a new cluster: cluster file, certificates and data directories
+    /// Create a new, empty cluster
+    ///
+    /// Run it once, while all hosts of PAXOS_PEERS wait with empty folders. It returns when the
+    /// cluster takes commands. If a cluster exists, it changes nothing, and exits with 78.
+    ///
+    /// With --nodes, it asks no host, and writes a cluster file, certificates and data directories.
     #[command(after_help = INIT_EXAMPLES)]
     Init(InitCommand),
     /// Run a node
     ///
     /// The same command serves for the first start and for every restart. With the variables
     /// PAXOS_PEERS (the addresses of all hosts), PAXOS_SECRET (from `openssl rand -hex 32`) and
-    /// PAXOS_DIR (an existing folder), the hosts form their cluster, and one that has lost its data
-    /// rejoins. PAXOS_ADDRESS names the entry of this host if its name and addresses do not. Once
-    /// the cluster exists, set PAXOS_CLUSTER_ID, so that empty disks never found another one.
+    /// PAXOS_DIR (an existing folder), a host waits until `init` or `restore` creates the cluster,
+    /// or until `members add` adds it. One that has lost its data rejoins. PAXOS_ADDRESS names the
+    /// entry of this host if its name and addresses do not.
     ///
-    /// With --node, the node uses the files of `init`. If it has lost its data, it does not start
-    /// unless it may rejoin.
+    /// With --node, the node uses the files of `init --nodes`. If it has lost its data, it does not
+    /// start unless it may rejoin.
     #[command(after_help = SERVE_EXAMPLES)]
     Serve(ServeCommand),
     /// Show the leader, the progress of each node, and how many failures the cluster survives
@@ -179,8 +184,15 @@ pub enum ClusterCommand {
     Backup(BackupCommand),
     /// Create a new cluster from a backup
     ///
-    /// The new cluster has a new id, new certificates, and nodes numbered from 1. Nodes and clients
-    /// of the old cluster cannot connect to it. Its addresses must not be in use.
+    /// Run it once, while all hosts of PAXOS_PEERS wait with empty folders. It sends them the state,
+    /// and returns when the cluster takes commands. If a cluster exists, it changes nothing, and
+    /// exits with 78.
+    ///
+    /// With --nodes, it writes the files of a cluster with new certificates instead. Its addresses
+    /// must not be in use.
+    ///
+    /// The new cluster has a new id, and nodes numbered from 1. Running clients of the old cluster
+    /// do not connect to it.
     #[command(after_help = RESTORE_EXAMPLES)]
     Restore(RestoreCommand),
     /// Verify or print the log of a stopped node

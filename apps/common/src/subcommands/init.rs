@@ -1,4 +1,4 @@
-//! `init`: creates the files of a new cluster.
+//! `init`: founds a cluster on waiting hosts, or creates the files of one.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -11,6 +11,7 @@ use serde::Serialize;
 
 use crate::cli::exit::Exit;
 use crate::cli::output::Output;
+use crate::subcommands::founding::{self, FoundingOptions};
 use crate::subcommands::lease::{failover_warning, parse_lease};
 use crate::subcommands::quorums::{QuorumOptions, tolerance};
 
@@ -20,14 +21,10 @@ pub use crate::compat::in_init::*;
 /// The arguments of `init`.
 #[derive(Args, Debug)]
 pub struct InitCommand {
-    /// Addresses of the voters, which store the state and can lead; numbered from 1 in this order
-    #[arg(
-        long,
-        value_name = "HOST:PORT,..",
-        value_delimiter = ',',
-        value_parser = ClusterFile::check_address,
-        required_unless_present = "witnesses"
-    )]
+    /// Create files for these voters, which store the state and can lead; numbered from 1 in this
+    /// order [default: found the cluster on the hosts of PAXOS_PEERS]
+    #[arg(long, value_name = "HOST:PORT,..", value_delimiter = ',')]
+    #[arg(value_parser = ClusterFile::check_address)]
     nodes: Vec<String>,
 
     /// Addresses of witnesses: they vote and store no state; numbered after the voters
@@ -45,15 +42,18 @@ pub struct InitCommand {
     #[arg(value_parser = ClusterFile::check_address)]
     read_replicas: Vec<String>,
 
-    /// The folder for the new files
-    #[arg(long, value_name = "DIR", default_value = ".")]
-    dir: PathBuf,
+    /// The folder for the new files [default: .]
+    #[arg(long, value_name = "DIR")]
+    dir: Option<PathBuf>,
 
     #[command(flatten)]
     lease: LeaseOption,
 
     #[command(flatten)]
     quorums: QuorumOptions,
+
+    #[command(flatten)]
+    founding: FoundingOptions,
 }
 
 /// The length of leader leases in a new cluster.
@@ -102,22 +102,32 @@ struct CreatedNode {
 }
 
 impl InitCommand {
-    /// Creates the cluster with the default settings of its service, and prints its files and the
-    /// next steps.
+    /// Founds the cluster on the waiting hosts. With `--nodes`, it creates the files of a cluster
+    /// with the default settings of its service, and prints them and the next steps.
     ///
     /// # Errors
     /// See [`paxos_actors::InitError`]. An existing cluster is never overwritten.
     pub fn run<S: StateMachine>(&self, preset: Preset, output: &Output) -> anyhow::Result<Exit> {
+        if self.nodes.is_empty() && self.witnesses.is_empty() {
+            let has_roles = !self.learners.is_empty() || !self.read_replicas.is_empty();
+            let has_settings = self.lease.is_given() || self.quorums.is_given();
+            let access = founding::access(has_roles || has_settings || self.dir.is_some())?;
+            let founded =
+                self.founding.found::<S>(access, output, async |hosts| hosts.init().await)?;
+            output.result(founded.text(), &founded)?;
+            return Ok(Exit::Done);
+        }
+        let dir = self.dir.as_deref().unwrap_or(Path::new("."));
         let options = InitOptions {
             preset: self.lease.apply(preset),
             witnesses: self.witnesses.clone(),
             learners: self.learners.clone(),
             read_replicas: self.read_replicas.clone(),
-            ..InitOptions::new(&self.dir, self.nodes.clone())
+            ..InitOptions::new(dir, self.nodes.clone())
         };
         let (cluster, membership) =
             paxos_actors::init_with::<S>(&options, &self.quorums.extended()?)?;
-        let created = CreatedFiles::of(&self.dir, &cluster);
+        let created = CreatedFiles::of(dir, &cluster);
         output.result(created.text(), &created)?;
         for line in tolerance(&membership.quorums) {
             output.message(line);

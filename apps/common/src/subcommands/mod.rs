@@ -1,5 +1,6 @@
 //! The subcommands with which every app operates a cluster, one in each module. [`commands`] joins
-//! them into a group. Several of them use [`versions`], `node_setup`, `quorums` and `time_limit`.
+//! them into a group. Several of them use [`versions`], `founding`, `node_setup`, `quorums` and
+//! `time_limit`.
 
 pub mod backup;
 pub(crate) mod call;
@@ -9,6 +10,7 @@ pub mod dash;
 pub(crate) mod dev;
 pub mod doctor;
 pub mod drops;
+mod founding;
 pub mod init;
 pub mod keys;
 pub mod leader;

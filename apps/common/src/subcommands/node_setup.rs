@@ -5,7 +5,7 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use paxos_actors::http::Routes;
-use paxos_actors::{NodeBuilder, NodeConfig, NodeHandle};
+use paxos_actors::{NodeBuilder, NodeHandle};
 use paxos_core::StateMachine;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::task::JoinSet;
@@ -36,17 +36,9 @@ impl<S: StateMachine> NodeSetup<S> {
         NodeSetup { routes: vec![routes], options: Vec::new(), tasks: NodeTasks::default() }
     }
 
-    pub(super) fn node(&self, mut config: NodeConfig) -> NodeBuilder<S> {
-        config.routes.splice(..0, self.routes.iter().copied());
-        self.with_options(config.into())
-    }
-
-    /// Gives a node without routes those of the program, and its options.
+    /// Gives a node the routes of the program, and its options.
     pub(super) fn complete(&self, node: NodeBuilder<S>) -> NodeBuilder<S> {
-        self.with_options(self.routes.iter().copied().fold(node, NodeBuilder::routes))
-    }
-
-    fn with_options(&self, node: NodeBuilder<S>) -> NodeBuilder<S> {
+        let node = self.routes.iter().copied().fold(node, NodeBuilder::routes);
         self.options.iter().fold(node, |node, option| option(node))
     }
 }

@@ -35,6 +35,12 @@ pub(super) struct QuorumOptions {
 }
 
 impl QuorumOptions {
+    pub(super) fn is_given(&self) -> bool {
+        !self.priorities.is_empty()
+            || !self.weights.is_empty()
+            || self.phase1.or(self.phase2).is_some()
+    }
+
     pub(super) fn extended(&self) -> Result<ExtendedInitOptions, Fault> {
         let mut extended = ExtendedInitOptions::default();
         extended.priorities = by_node("--priorities", &self.priorities)?;

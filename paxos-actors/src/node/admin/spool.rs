@@ -19,9 +19,9 @@ pub enum Spool {
 }
 
 /// The content of a [`Spool`].
-pub trait SpoolFile: Read + Write + Seek {}
+pub trait SpoolFile: Read + Write + Seek + Send {}
 
-impl<F: Read + Write + Seek> SpoolFile for F {}
+impl<F: Read + Write + Seek + Send> SpoolFile for F {}
 
 impl Spool {
     /// An empty file that only its owner can read. It replaces an earlier one.

@@ -1,4 +1,4 @@
-//! What a host needs to take part in a cluster that forms itself.
+//! What a host needs to take part in the cluster of a list of peers.
 
 use std::path::PathBuf;
 
@@ -7,9 +7,10 @@ use paxos_net::HostName;
 use paxos_net::pki::{ClusterSecret, VariableError, Variables};
 use paxos_net::wire::PeerList;
 
+use crate::config::host_variables::HostVariables;
 use crate::node::bootstrap::Preset;
 
-/// The configuration of a node that founds, joins or continues the cluster of its peers: see
+/// The configuration of a node that joins or continues the cluster of its peers: see
 /// [`Node::from_peers`](crate::Node::from_peers). All hosts can have the same one.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
@@ -18,20 +19,18 @@ pub struct PeerConfig {
     pub peers: PeerList,
     /// Variable: `PAXOS_SECRET`, or `PAXOS_SECRET_FILE`.
     pub secret: ClusterSecret,
-    /// The folder for the data and the generated files of this node. It must exist, so that a
-    /// missing volume does not look like a lost disk. Variable: `PAXOS_DIR`.
+    /// The folder for the data and the generated files of this node. The node waits until it
+    /// exists, so that a missing volume does not look like a lost disk. Variable: `PAXOS_DIR`.
     pub folder: PathBuf,
-    /// The address of this node. Default: the one entry of the list that names this host. A node
-    /// with an address outside the list joins as a learner. Variable: `PAXOS_ADDRESS`.
+    /// The address of this node. Default: the one entry of the list that names this host. A
+    /// member that was added later needs no entry. Variable: `PAXOS_ADDRESS`.
     pub address: Option<String>,
-    /// The node takes part only in this cluster, and in no founding. Set it once the cluster
-    /// exists. Variable: `PAXOS_CLUSTER_ID`.
+    /// The node takes part only in this cluster, and in no founding. Variable: `PAXOS_CLUSTER_ID`.
     pub cluster: Option<ClusterId>,
-    /// A new cluster begins with this backup. Only the first peer reads it, and only at a founding.
-    /// Variable: `PAXOS_RESTORE`.
+    /// The backup that the operator wants. An empty host then refuses `init`, and names the command
+    /// that restores it. Variable: `PAXOS_RESTORE`.
     pub restore: Option<PathBuf>,
-    /// The last slot or the date of that backup. Only `serve` of a program can apply it, so an
-    /// embedded founder refuses it. Variable: `PAXOS_RESTORE_UNTIL`.
+    /// The last slot or the date for that command. Variable: `PAXOS_RESTORE_UNTIL`.
     pub restore_until: Option<String>,
     /// Further names by which HTTPS clients call this node. Variable: `PAXOS_NAMES`.
     pub names: Vec<HostName>,
@@ -41,6 +40,7 @@ pub struct PeerConfig {
     pub settings: String,
     /// The defaults of the service. `settings` take precedence.
     pub preset: Preset,
+    pub(crate) host: HostVariables,
 }
 
 impl PeerConfig {
@@ -57,13 +57,15 @@ impl PeerConfig {
             names: Vec::new(),
             settings: String::new(),
             preset: Preset::default(),
+            host: HostVariables::default(),
         }
     }
 
-    /// Reads the variables of this process.
+    /// Reads the variables of this process, as `serve` does. So the node also obeys
+    /// `PAXOS_DATA_DIR`, `PAXOS_BIND`, `PAXOS_HTTP` and the variables with a single setting.
     ///
     /// # Errors
-    /// If a variable is invalid, or if the peers, the secret or the folder are missing.
+    /// If a variable is unknown or invalid, or if the peers, the secret or the folder are missing.
     pub fn from_env() -> Result<Self, VariableError> {
         Self::from_variables(Variables::ENVIRONMENT)
     }
@@ -73,6 +75,13 @@ impl PeerConfig {
     /// # Errors
     /// See [`PeerConfig::from_env`].
     pub fn from_variables(variables: Variables<'_>) -> Result<Self, VariableError> {
+        variables.check()?;
+        for name in ["PAXOS_NODE", "PAXOS_NODE_FOLDER"] {
+            if variables.text(name).is_some() {
+                let why = "it belongs to a node of a cluster file: remove it, or PAXOS_PEERS";
+                return Err(VariableError::new(name, why));
+            }
+        }
         let missing = |name, advice| VariableError::new(name, format!("it is not set: {advice}"));
         let peers = PeerList::from_variables(variables)?;
         let secret = ClusterSecret::from_variables(variables)?.ok_or_else(|| {
@@ -91,7 +100,20 @@ impl PeerConfig {
             restore_until: variables.text("PAXOS_RESTORE_UNTIL"),
             names: variables.list("PAXOS_NAMES")?,
             settings: variables.text("PAXOS_SETTINGS").unwrap_or_default(),
+            host: HostVariables::read(variables)?,
             ..Self::new(peers, secret, folder)
         })
+    }
+
+    /// The command that does what `restore` and `restore_until` ask for, if one of them is set.
+    pub(super) fn restore_command(&self) -> Option<String> {
+        let backup = self.restore.as_ref().map(|path| path.display().to_string());
+        match (backup, &self.restore_until) {
+            (None, None) => None,
+            (Some(backup), None) => Some(format!("restore {backup}")),
+            (backup, Some(until)) => {
+                Some(format!("restore {} --until {until}", backup.as_deref().unwrap_or("BACKUP")))
+            }
+        }
     }
 }

@@ -1,22 +1,20 @@
-//! What a running node with a list of peers does for its formation: the promotions, its generated
-//! files, and the search for members that have moved.
+//! What a running node with a list of peers does for its formation: the promotion of the first
+//! hosts, its generated cluster file, and the search for members that have moved.
 
-use std::collections::BTreeSet;
-use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use paxos_core::internal::{formed_membership, is_forming, works_without_listed};
-use paxos_core::{Life, MemberRole, Membership, MembershipStatus, NodeId, Slot};
+use paxos_core::internal::{formed_membership, is_forming};
+use paxos_core::{Life, Membership, MembershipStatus, NodeId, Slot};
 use paxos_net::endpoint::EndpointCertificate;
 use paxos_net::internal::{Discovery, PeerAnswer};
-use paxos_net::wire::PeerList;
-use paxos_net::{AddressSource, Client, ClientConfig, Identity};
-use tokio::time::{Instant, sleep};
+use paxos_net::{AddressSource, Client, ClientConfig};
+use tokio::time::sleep;
 
-use super::folder::{NodeFolder, PromotionIntent};
-use super::plan::{ADMIN_NAME, FormationPlan, quorum_options};
-use super::{LOG_TARGET, joining};
+use super::LOG_TARGET;
+use super::founder::quorum_options;
+use super::host::{ADMIN_NAME, PeerHost, addresses_of};
+use crate::config::merged_settings::MergedSettings;
 use crate::graph::Graph;
 use crate::node::config::NodeConfig;
 use crate::runtime::router::Router;
@@ -24,70 +22,73 @@ use crate::runtime::router::Router;
 /// The pause between two looks at the members, while the cluster forms.
 const FORMING_INTERVAL: Duration = Duration::from_millis(50);
 
-/// The same at all other times.
+/// The pause between two looks at all other times, and between two searches.
 const INTERVAL: Duration = Duration::from_secs(2);
 
-/// The time between two checks whether the certificate needs a renewal.
-const RENEWAL_INTERVAL: Duration = Duration::from_secs(3600);
-
 /// A duty that has failed is repeated, so the error is only a reason for the log.
-type DutyResult<T = ()> = Result<T, Box<dyn std::error::Error>>;
+type DutyResult = Result<(), Box<dyn std::error::Error>>;
 
 struct FormationDuties {
-    plan: FormationPlan,
-    folder: NodeFolder,
-    /// The configuration in the generated files.
+    host: Arc<PeerHost>,
+    /// The configuration with which the node has started.
     config: NodeConfig,
+    settings: MergedSettings,
     router: Weak<Router>,
+    /// It closes when this run of the node ends.
+    endpoint: EndpointCertificate,
     /// An admin at this node.
     local: Client,
-    /// `None` once the node has done all for its own promotion.
-    intent: Option<PromotionIntent>,
-    renew_at: Instant,
-    /// The last reason in the log.
-    reported: String,
 }
 
 /// Performs the duties until this run of the node ends.
-pub(crate) fn start_duties(plan: FormationPlan, config: NodeConfig, data: PathBuf, graph: &Graph) {
+pub(crate) fn start_duties(
+    host: Arc<PeerHost>,
+    config: NodeConfig,
+    settings: MergedSettings,
+    graph: &Graph,
+) {
     let router = &graph.actors.router;
-    router.gauges.set_formation(plan.details());
-    let folder = NodeFolder { path: config.folder.clone(), data };
+    router.gauges.set_formation(host.details());
     let local = graph.listener.client.with_identity(&format!("admin/{ADMIN_NAME}"));
     let duties = FormationDuties {
-        intent: folder.intent().filter(|intent| intent.cluster == config.cluster.cluster),
-        plan,
-        folder,
+        host,
         config,
+        settings,
         router: Arc::downgrade(router),
+        endpoint: graph.listener.endpoint.certificate(),
         local: local.with_adaptive_timeout(ClientConfig::TIMEOUT_ROUND_TRIPS),
-        renew_at: Instant::now() + RENEWAL_INTERVAL,
-        reported: String::new(),
     };
-    router.spawn_task("formation", duties.run(graph.listener.endpoint.certificate()));
+    // A search waits for silent addresses, which must not delay the promotion.
+    router.spawn_task("formation", async move {
+        tokio::join!(biased; duties.follow_members(), duties.search_while_links_are_down());
+    });
 }
 
 impl FormationDuties {
-    async fn run(mut self, endpoint: EndpointCertificate) {
-        while !endpoint.is_closed()
-            && let Some(known) = self.with_router(|router| Some(router.peers.get()?.known()))
-        {
+    async fn follow_members(&self) {
+        let mut written = self.config.clone();
+        let mut reported = String::new();
+        while let Some(known) = self.known_members() {
             let newest = &known.configurations.newest().1;
             let is_closed = self.with_router(|router| Some(router.is_forming())) == Some(true);
             let is_forming = is_closed && is_forming(newest);
-            let promoted = if is_forming {
-                self.complete_formation(&known).await
-            } else {
-                self.promote_self().await
-            };
-            let found = self.find_moved_members(newest).await;
-            let written = self.update_files(newest);
-            if let Err(why) = promoted.and(found).and(written)
-                && !endpoint.is_closed()
-            {
-                self.report(why.to_string());
-            }
+            let promoted = if is_forming { self.complete_formation(&known).await } else { Ok(()) };
+            self.report(promoted.and(self.update_file(newest, &mut written)), &mut reported);
             sleep(if is_forming { FORMING_INTERVAL } else { INTERVAL }).await;
+        }
+    }
+
+    async fn search_while_links_are_down(&self) {
+        let lacks_link = |router: &Router| {
+            Some(router.peers.get()?.links.report().values().any(|link| !link.up))
+        };
+        let mut reported = String::new();
+        while let Some(known) = self.known_members() {
+            if self.with_router(lacks_link) == Some(true) {
+                let found = self.find_moved_members(&known.configurations.newest().1).await;
+                self.report(found, &mut reported);
+            }
+            sleep(INTERVAL).await;
         }
     }
 
@@ -112,97 +113,28 @@ impl FormationDuties {
         if is_ready != Some(true) {
             return Ok(());
         }
-        let formed = quorum_options(&self.plan.settings).apply(formed_membership(forming)?)?;
+        let formed = quorum_options(&self.settings).apply(formed_membership(forming)?)?;
         let changed = self.local.force_reconfigure(*from, formed).await;
         changed.map_err(|error| format!("the peers are not promoted yet: {error}"))?;
         tracing::info!(target: LOG_TARGET, "all listed peers vote, so the cluster opens");
         Ok(())
     }
 
-    async fn promote_self(&mut self) -> DutyResult {
-        let Some(intent) = self.intent else { return Ok(()) };
-        if !self.plan.config.peers.contains(self.config.address()?) {
-            return Err("this node stays a learner until PAXOS_PEERS lists it".into());
-        }
-        // Nodes relay no calls of an admin, so this one needs the network.
-        let config = self.config.cluster.client(self.plan.admin()?);
-        let admin = Client::new_on(config, &self.config.network)?;
-        let admin = admin.with_adaptive_timeout(ClientConfig::TIMEOUT_ROUND_TRIPS);
-        let promoted = self.request_promotion(&admin, intent).await;
-        admin.close().await;
-        promoted.map_err(|why| format!("this node is no voter yet: {why}"))?;
-        self.folder.remove_intent()?;
-        self.intent = None;
-        Ok(())
-    }
-
-    /// After `Ok`, the intent is fulfilled or void.
-    async fn request_promotion(&mut self, admin: &Client, intent: PromotionIntent) -> DutyResult {
-        let me = self.config.node;
-        let next = admin.read_index().await?;
-        let known = admin.members_at(next).await?;
-        if known.membership.members.get(&me).is_none_or(|member| member.role != MemberRole::Learner)
-        {
-            return Ok(());
-        }
-        if intent.requested.is_some_and(|base| base != known.from) {
-            tracing::warn!(
-                target: LOG_TARGET,
-                "the members have changed since this node asked for its promotion, so it stays a \
-                 learner. Unless it was demoted, run `members promote {}`",
-                me.0
-            );
-            return Ok(());
-        }
-        let applied = self.with_router(|router| Some(router.upkeep.status().replica?.next));
-        if applied.is_none_or(|applied| {
-            applied < known.from || applied.plus(known.membership.alpha) < next
-        }) {
-            return Err("it has yet to catch up".into());
-        }
-        let promoted = known.membership.with_role(me, MemberRole::Voter)?;
-        check_lists(admin, &promoted).await?;
-        self.store_intent(PromotionIntent { requested: Some(known.from), ..intent })?;
-        let changed = admin.reconfigure(known.from, promoted).await;
-        if changed.as_ref().is_err_and(|error| error.certainly_not_applied()) {
-            self.store_intent(intent)?;
-        }
-        changed?;
-        tracing::info!(target: LOG_TARGET, "this node has promoted itself to voter");
-        Ok(())
-    }
-
-    fn store_intent(&mut self, intent: PromotionIntent) -> DutyResult {
-        self.folder.store_intent(intent)?;
-        self.intent = Some(intent);
-        Ok(())
-    }
-
-    /// After all hosts have moved, only the list has their new addresses, and it has no ids.
+    /// Hosts can exchange their addresses or their volumes, so any entry may lead to any member.
+    /// The certificate in each answer proves which one it is.
     async fn find_moved_members(&self, newest: &Membership) -> DutyResult {
-        let known =
-            newest.members.values().filter_map(|member| PeerList::normalise(&member.address).ok());
-        let known: BTreeSet<_> = known.chain([self.config.address()?.to_owned()]).collect();
-        let mut unknown = self.plan.config.peers.addresses().to_vec();
-        unknown.retain(|address| !known.contains(address));
-        let lacks_link = |router: &Router| {
-            Some(router.peers.get()?.links.report().values().any(|link| !link.up))
-        };
-        if unknown.is_empty() || self.with_router(lacks_link) != Some(true) {
-            return Ok(());
-        }
-        let discovery = Discovery::new(&self.plan.admin()?, &self.config.network)?;
-        for (address, answer) in discovery.ask_all(unknown, None, |_| None).await {
+        let host = &self.host;
+        let others = host.config.peers.addresses().iter().filter(|entry| !host.is_own(entry));
+        let discovery = Discovery::new(&host.admin()?, &host.network)?;
+        for (address, answer) in discovery.ask_all(others.cloned(), None, |_| None).await {
             if let Ok(PeerAnswer::Member(member)) = answer
                 && member.cluster == self.config.cluster.cluster
+                && member.node != self.config.node
                 && !newest.has_removed(member.node)
             {
                 self.with_router(|router| {
-                    router.peers.get()?.links.add_address(
-                        member.node,
-                        AddressSource::ClusterFile,
-                        address,
-                    );
+                    let links = &router.peers.get()?.links;
+                    links.add_address(member.node, AddressSource::ClusterFile, address);
                     Some(())
                 });
             }
@@ -210,57 +142,42 @@ impl FormationDuties {
         Ok(())
     }
 
-    /// The node reads a new certificate from its folder, as it does after `certs renew`.
-    fn update_files(&mut self, newest: &Membership) -> DutyResult {
-        let cluster = self.config.cluster.cluster;
-        let node = self.config.node;
-        if Instant::now() >= self.renew_at {
-            let identity = Identity::peer(cluster, node);
-            self.folder.write_certificate(&self.plan, &identity, self.config.address()?)?;
-            self.renew_at = Instant::now() + RENEWAL_INTERVAL;
-        }
+    /// `written` is the configuration in the file.
+    fn update_file(&self, newest: &Membership, written: &mut NodeConfig) -> DutyResult {
         // A node that has just rejoined knows only the first members, and its file is newer.
-        if self.config.cluster.nodes.keys().all(|known| *known < newest.next_id) {
-            let nodes = joining::addresses_of(newest);
-            let config = self.plan.config_of_member(self.config.clone(), cluster, node, nodes)?;
-            if config.cluster != self.config.cluster {
-                self.folder.write_cluster_file(&config.cluster)?;
-                self.config = config;
-            }
+        if written.cluster.nodes.keys().any(|known| *known >= newest.next_id) {
+            return Ok(());
+        }
+        let cluster = written.cluster.cluster;
+        let nodes = addresses_of(newest);
+        let config = self.host.config_of_member(cluster, written.node, nodes, &self.settings);
+        if config.cluster != written.cluster {
+            self.host.folder.write_cluster_file(&config.cluster)?;
+            *written = config;
         }
         Ok(())
+    }
+
+    /// `None` once this run of the node has ended.
+    fn known_members(&self) -> Option<MembershipStatus> {
+        if self.endpoint.is_closed() {
+            return None;
+        }
+        self.with_router(|router| Some(router.peers.get()?.known()))
     }
 
     fn with_router<T>(&self, read: impl FnOnce(&Router) -> Option<T>) -> Option<T> {
         read(&*self.router.upgrade()?)
     }
 
-    fn report(&mut self, why: String) {
-        if why != self.reported {
-            tracing::info!(target: LOG_TARGET, "{why}");
-            self.reported = why;
-        }
-    }
-}
-
-/// Invariant: after an automatic promotion, every quorum has a peer from the list of each acceptor.
-/// Those lists can be older than that of this node.
-async fn check_lists(admin: &Client, promoted: &Membership) -> DutyResult {
-    let details = admin.details().await;
-    for node in promoted.quorums.acceptors() {
-        let Some(Ok(details)) = details.get(&node) else {
-            return Err(format!("node {} does not answer, so its list is unknown", node.0).into());
-        };
-        if let Some(formation) = &details.formation
-            && works_without_listed(promoted, |address| formation.peers.contains(address))
+    /// Logs a failure, unless it is the one that was `reported` last.
+    fn report(&self, result: DutyResult, reported: &mut String) {
+        if let Err(why) = result.map_err(|error| error.to_string())
+            && why != *reported
+            && !self.endpoint.is_closed()
         {
-            return Err(format!(
-                "a quorum could then consist of nodes that the list of node {} lacks. Restart that \
-                 node with the longer PAXOS_PEERS",
-                node.0
-            )
-            .into());
+            tracing::info!(target: LOG_TARGET, "{why}");
+            *reported = why;
         }
     }
-    Ok(())
 }

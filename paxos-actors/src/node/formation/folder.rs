@@ -1,32 +1,27 @@
 //! The folder of a node with a list of peers: its data, and the files that it generates.
 
 use std::fmt::Display;
-use std::fs::{self, Permissions};
-use std::io::ErrorKind;
+use std::fs::{self, File, Permissions};
+use std::io::Read;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-use paxos_core::{ClusterId, Slot};
-use paxos_net::{HostName, Identity};
-use serde::{Deserialize, Serialize};
+use paxos_core::ClusterId;
 
 use super::founding::STAGING;
-use super::plan::FormationPlan;
 use crate::config::cluster_file::ClusterFile;
 use crate::config::folders::CLUSTER_FILE;
 use crate::config::start_error::StartError;
 use crate::log::{
-    DataIdentity, Directory, Disk, IDENTITY, OpenError, Staging, read_any_identity, replace_file,
+    DataIdentity, Directory, IDENTITY, OpenError, Staging, read_any_identity, replace_file,
 };
 use crate::node::lost_directory::has_remains;
 
 /// The first line of a cluster file that a node may overwrite.
 const GENERATED: &str = "# The node writes this file from its PAXOS_ variables. Edits are lost.\n";
 
-const PROMOTION_FILE: &str = "promotion.json";
 const TEMPORARY: &str = ".generated.tmp";
 
-#[derive(Clone)]
 pub(super) struct NodeFolder {
     pub(super) path: PathBuf,
     pub(super) data: PathBuf,
@@ -37,60 +32,24 @@ pub(super) enum FolderContent {
     Data(Box<DataIdentity>),
     /// It has no readable identity, for this reason. It may have other files.
     Lost(StartError),
-}
-
-/// A node that has added itself to a cluster wants to vote. It removes this file once it does, so
-/// that it never undoes a later `members demote`.
-#[derive(Clone, Copy, Serialize, Deserialize)]
-pub(super) struct PromotionIntent {
-    pub(super) cluster: ClusterId,
-    /// The first slot of the membership that it has asked to change, unless that has failed.
-    pub(super) requested: Option<Slot>,
+    /// Its volume seems not to be mounted: see [`NodeFolder::missing_volume`].
+    Missing,
 }
 
 impl NodeFolder {
-    /// Checks the folder, and removes the rest of an interrupted founding.
-    pub(super) fn open(path: PathBuf, data: PathBuf) -> Result<Self, StartError> {
-        if !path.is_dir() {
-            return Err(StartError::Peers(format!(
-                "PAXOS_DIR: there is no folder {}. Mount its volume, or create it for a new node",
-                path.display()
-            )));
-        }
-        if let Some(parent) = data.parent().filter(|parent| !Path::new(".").join(parent).is_dir()) {
-            return Err(StartError::Peers(format!(
-                "PAXOS_DATA_DIR: there is no folder {}. Mount its volume, or create it for a new \
-                 node",
-                parent.display()
-            )));
-        }
-        let folder = NodeFolder { path, data };
-        let file = folder.path.join(CLUSTER_FILE);
-        if fs::read(&file).is_ok_and(|text| !text.starts_with(GENERATED.as_bytes())) {
-            return Err(StartError::Peers(format!(
-                "PAXOS_DIR: no node has generated {}. Name the folder of one node, or move that \
-                 file away and put its settings into PAXOS_SETTINGS",
-                file.display()
-            )));
-        }
-        if folder.path.join(IDENTITY).exists() && folder.path != folder.data {
-            return Err(StartError::Peers(format!(
-                "PAXOS_DIR: {} is a data directory. Name the folder that has it as `data`",
-                folder.path.display()
-            )));
-        }
-        if folder.data.is_dir() {
-            // Kubernetes lets the group write to a volume. The start reports other errors.
-            fs::set_permissions(&folder.data, Permissions::from_mode(0o700)).ok();
-            if !folder.data.join(IDENTITY).exists() {
-                Staging::claim(&folder.data, STAGING)
-                    .map_err(|error| unwritable(&folder.data, error))?;
-            }
-        }
-        Ok(folder)
-    }
-
+    /// Checks the folder, and removes the rest of an interrupted founding. A volume can be mounted
+    /// at any time, so each call looks at everything again.
     pub(super) fn content(&self) -> Result<FolderContent, StartError> {
+        self.refuse_other_folders()?;
+        if self.missing_volume().is_some() {
+            return Ok(FolderContent::Missing);
+        }
+        // Kubernetes lets the group write to a volume. The start reports other errors.
+        fs::set_permissions(&self.data, Permissions::from_mode(0o700)).ok();
+        let claim = self.data.join(format!("{}{STAGING}.lock", Staging::PREFIX));
+        if claim.exists() && !self.data.join(IDENTITY).exists() {
+            Staging::claim(&self.data, STAGING).map_err(|error| unwritable(&self.data, error))?;
+        }
         match read_any_identity(&mut Directory::new(&self.data)) {
             Ok((identity, _)) => Ok(FolderContent::Data(Box::new(identity))),
             Err(error @ OpenError::DamagedIdentity { .. }) => Ok(FolderContent::Lost(error.into())),
@@ -102,60 +61,102 @@ impl NodeFolder {
         }
     }
 
+    /// What shows that a volume is not mounted, as words that follow "this host".
+    pub(super) fn missing_volume(&self) -> Option<String> {
+        let parent = self.data.parent().map(|parent| Path::new(".").join(parent));
+        let lacks = |variable, path: &Path| {
+            let path = path.display();
+            Some(format!(
+                "has no folder {path} for {variable}: mount its volume, or create it for a new node"
+            ))
+        };
+        if !self.path.is_dir() {
+            return lacks("PAXOS_DIR", &self.path);
+        }
+        if parent.is_some_and(|parent| !parent.is_dir()) {
+            return lacks("PAXOS_DATA_DIR", self.data.parent()?);
+        }
+        // A host creates its data directory before it writes that file.
+        (self.path.join(CLUSTER_FILE).exists() && !self.data.exists()).then(|| {
+            format!(
+                "has been a member, but its data directory {} is missing: mount its volume, or \
+                 correct PAXOS_DATA_DIR. If the data is lost, create that directory",
+                self.data.display()
+            )
+        })
+    }
+
     /// Invariant: a directory that is damaged or unreadable is never empty.
     pub(super) fn is_empty(&self) -> bool {
         matches!(has_remains(&self.data), Ok(false))
     }
 
+    /// These bytes differ between two lives, and between the data of two nodes.
+    pub(super) fn identity_bytes(&self) -> Option<Vec<u8>> {
+        fs::read(self.data.join(IDENTITY)).ok()
+    }
+
     /// The cluster file of the last run, if there is one.
-    pub(super) fn cluster_file(&self) -> Option<ClusterFile> {
-        ClusterFile::load(&self.path.join(CLUSTER_FILE)).ok()
+    pub(super) fn cluster_file(&self) -> Result<Option<ClusterFile>, StartError> {
+        let path = self.path.join(CLUSTER_FILE);
+        Ok(path.exists().then(|| ClusterFile::load(&path)).transpose()?)
     }
 
-    pub(super) fn write_cluster_file(&self, file: &ClusterFile) -> Result<(), StartError> {
-        self.write(CLUSTER_FILE, format!("{GENERATED}{}", file.to_toml()).as_bytes())
+    /// The cluster of which this host has been a member.
+    pub(super) fn named_cluster(&self) -> Result<Option<ClusterId>, StartError> {
+        Ok(self.cluster_file()?.map(|file| file.cluster))
     }
 
-    pub(super) fn write_certificate(
-        &self,
-        plan: &FormationPlan,
-        identity: &Identity,
-        address: &str,
-    ) -> Result<(), StartError> {
-        let names: Vec<_> =
-            HostName::of_address(address).into_iter().chain(plan.config.names.clone()).collect();
-        let written = plan.authority.keep_current(&self.path, identity, &names);
-        written.map_err(|error| {
-            StartError::PeerFiles(format!("cannot write the certificate: {error}"))
-        })
-    }
-
-    pub(super) fn intent(&self) -> Option<PromotionIntent> {
-        serde_json::from_slice(&fs::read(self.path.join(PROMOTION_FILE)).ok()?).ok()
-    }
-
-    pub(super) fn store_intent(&self, intent: PromotionIntent) -> Result<(), StartError> {
-        self.write(PROMOTION_FILE, &serde_json::to_vec(&intent).expect("an intent is plain data"))
-    }
-
-    pub(super) fn remove_intent(&self) -> Result<(), StartError> {
-        match fs::remove_file(self.path.join(PROMOTION_FILE)) {
-            Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
-            Err(error) => Err(unwritable(&self.path, error)),
-            Ok(()) => {
-                Directory::new(&self.path).sync_dir().map_err(|error| unwritable(&self.path, error))
-            }
+    /// A crash must not leave a cluster file without this directory, or the host would wait for a
+    /// volume.
+    pub(super) fn create_data_directory(&self) -> Result<(), StartError> {
+        if !self.data.exists() {
+            Directory::create(&self.data).map_err(OpenError::Disk)?;
         }
+        Ok(())
     }
 
     /// An unchanged file is not written, so that a node can start on a full disk.
-    fn write(&self, name: &str, text: &[u8]) -> Result<(), StartError> {
-        if fs::read(self.path.join(name)).is_ok_and(|stored| stored == text) {
+    pub(super) fn write_cluster_file(&self, file: &ClusterFile) -> Result<(), StartError> {
+        let text = format!("{GENERATED}{}", file.to_toml()).into_bytes();
+        if first_bytes(&self.path.join(CLUSTER_FILE), text.len() + 1).as_ref() == Some(&text) {
             return Ok(());
         }
-        replace_file(&mut Directory::new(&self.path), TEMPORARY, name, text)
+        replace_file(&mut Directory::new(&self.path), TEMPORARY, CLUSTER_FILE, &text)
             .map_err(|error| unwritable(&self.path, error))
     }
+
+    fn refuse_other_folders(&self) -> Result<(), StartError> {
+        let file = self.path.join(CLUSTER_FILE);
+        if first_bytes(&file, GENERATED.len()).is_some_and(|line| line != GENERATED.as_bytes()) {
+            return Err(StartError::Peers(format!(
+                "PAXOS_DIR: no node has generated {}. Name the folder of one node, or move that \
+                 file away and put its settings into PAXOS_SETTINGS",
+                file.display()
+            )));
+        }
+        let real_path = |path| fs::canonicalize(path).ok();
+        let is_shared = self.path.is_dir() && real_path(&self.path) == real_path(&self.data);
+        match (self.path.join(IDENTITY).exists(), is_shared) {
+            (true, false) => Err(StartError::Peers(format!(
+                "PAXOS_DIR: {} is a data directory. Name the folder that has it as `data`",
+                self.path.display()
+            ))),
+            // A new data directory has no room for the generated files.
+            (false, true) => Err(StartError::Peers(
+                "PAXOS_DATA_DIR: it names the same folder as PAXOS_DIR. Remove it, so that the \
+                 data is in `data` of that folder"
+                    .to_owned(),
+            )),
+            _ => Ok(()),
+        }
+    }
+}
+
+fn first_bytes(path: &Path, count: usize) -> Option<Vec<u8>> {
+    let mut bytes = Vec::new();
+    File::open(path).ok()?.take(count as u64).read_to_end(&mut bytes).ok()?;
+    Some(bytes)
 }
 
 fn unwritable(folder: &Path, error: impl Display) -> StartError {

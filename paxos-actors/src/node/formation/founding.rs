@@ -1,20 +1,17 @@
-//! Creates the data directory of the founder, from a backup or from the empty state.
+//! Writes the data directory of the founder, from a backup or from the empty state.
 //!
 //! Both are a restore. So the slots, sessions and fencing numbers of a new cluster exceed those of
 //! a lost one, as long as the clock of the founder is right.
 
 use std::fs::{self, File};
-use std::io::{self, Read, SeekFrom, Write};
-use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::io::{self, SeekFrom, Write};
+use std::path::Path;
 
 use paxos_core::{ClusterId, MemberRole, NodeId, StateMachine};
 
 use crate::config::start_error::StartError;
 use crate::database::Opener;
-use crate::log::{self, DataIdentity, Directory, IDENTITY, SnapshotContent, Staging};
-use crate::node::admin::backup::{MANIFEST, STATE};
-use crate::node::admin::manifest::BackupManifest;
+use crate::log::{self, DataIdentity, Directory, SnapshotContent};
 use crate::node::admin::spool::Spool;
 use crate::node::bootstrap::InitError;
 use crate::node::bootstrap::restore::{ExportSource, FirstState, NewCluster};
@@ -22,47 +19,39 @@ use crate::node::replay::LogReplay;
 use crate::node::transfer::empty_replica;
 use crate::runtime::service::AnyService;
 
-/// The purpose of the [`Staging`] in the data directory.
+/// The purpose of the [`Staging`](crate::log::Staging) in the data directory.
 pub(super) const STAGING: &str = "founding";
 
-/// Reads the backup at the first path. It may keep files in the folder at the second one.
-pub type BackupReader =
-    Arc<dyn Fn(&Path, &Path) -> Result<(SnapshotContent, Spool), String> + Send + Sync>;
+/// [`prepare_directory`] for some service.
+pub(crate) type Founder = fn(Founding, &Path) -> Result<Option<String>, StartError>;
 
-/// [`found`] for some service.
-pub(super) type Founder = fn(Founding) -> Result<(), StartError>;
-
-/// All that a founding needs.
-pub(super) struct Founding {
+/// All that the first data directory of a cluster is made of.
+pub(crate) struct Founding {
     pub(super) id: ClusterId,
     pub(super) cluster: NewCluster,
-    pub(super) data: PathBuf,
-    pub(super) backup: Option<(PathBuf, BackupReader)>,
+    /// A snapshot file, and the cluster that has written it.
+    pub(super) backup: Option<(ClusterId, File)>,
     pub(super) opener: Option<Opener>,
 }
 
-/// Invariant: the identity appears last. After a crash, the next claim removes all other files.
-pub(super) fn found<S: StateMachine>(founding: Founding) -> Result<(), StartError> {
-    let Founding { id, cluster, data, backup, opener } = founding;
-    let unwritable = |error: io::Error| {
-        StartError::PeerFiles(format!("cannot found a cluster in {}: {error}", data.display()))
+/// Fills an empty folder with the files of node 1. Returns a warning about its first state.
+pub(crate) fn prepare_directory<S: StateMachine>(
+    founding: Founding,
+    folder: &Path,
+) -> Result<Option<String>, StartError> {
+    let Founding { id, cluster, backup, opener } = founding;
+    let read = match backup {
+        Some((former, file)) => read_snapshot(former, file),
+        None => empty_state(AnyService::newest_of::<S>(), S::VERSION, opener, folder),
     };
-    let staging = Staging::claim(&data, STAGING).map_err(unwritable)?;
-    let scratch = Staging::claim(staging.path(), "scratch").map_err(unwritable)?;
-    let (content, mut file) = match &backup {
-        Some((path, read)) => read(path, scratch.path())
-            .map_err(|why| StartError::PeerFiles(format!("PAXOS_RESTORE: {why}")))?,
-        None => empty_state(AnyService::newest_of::<S>(), S::VERSION, opener, scratch.path())
-            .map_err(unwritable)?,
-    };
+    let (content, mut file) = read
+        .map_err(|error| StartError::PeerFiles(format!("the first state is unusable: {error}")))?;
     let first = FirstState::new::<S>(&content.state, content.export_offset.is_some(), cluster);
     let first = first.map_err(failure)?;
-    // The file stays open, and only an empty directory can be formatted.
-    drop(scratch);
     let genesis = first.genesis.clone();
     let identity = DataIdentity { cluster: id, node: NodeId(1), genesis, role: MemberRole::Voter };
-    write(&first, &identity, staging.path(), content.export_offset, &mut file).map_err(failure)?;
-    staging.publish(IDENTITY).map_err(unwritable)
+    write(&first, &identity, folder, content.export_offset, &mut file).map_err(failure)?;
+    Ok(first.warning)
 }
 
 fn write(
@@ -82,35 +71,16 @@ fn write(
     first.write(identity, folder, &mut export_offset.map(|_| export))
 }
 
-/// Reads the folder that `backup` or [`NodeHandle::backup`](crate::NodeHandle::backup) has written.
-pub(super) fn read_backup_folder(
-    folder: &Path,
-    _: &Path,
-) -> Result<(SnapshotContent, Spool), String> {
-    if folder.exists() && !folder.join(MANIFEST).exists() {
-        return Err(needs_program(&format!("{}, which has no {MANIFEST}", folder.display())));
-    }
-    let read = || {
-        let manifest = File::open(folder.join(MANIFEST))?.take(1 << 20);
-        let manifest: BackupManifest = serde_json::from_reader(manifest)?;
-        read_snapshot(manifest.cluster, &folder.join(STATE))
-    };
-    read().map_err(|error| format!("{} is no intact folder of a backup: {error}", folder.display()))
-}
-
-pub(super) fn needs_program(what: &str) -> String {
-    format!(
-        "an embedded node restores only the whole folder of a single backup. For {what}, start \
-         this host with `serve` of a program of the service"
-    )
-}
-
 fn empty_state(
     service: AnyService,
     version: u32,
     opener: Option<Opener>,
-    scratch: &Path,
+    folder: &Path,
 ) -> io::Result<(SnapshotContent, Spool)> {
+    // It is gone after this call, because only an empty directory can be formatted. The file stays
+    // open.
+    let temporary = tempfile::tempdir_in(folder)?;
+    let scratch = temporary.path();
     let cluster = ClusterId(0);
     let mut replica = empty_replica(&service, version)?;
     let replay = if replica.database().is_some() {
@@ -120,11 +90,11 @@ fn empty_state(
     };
     let folder = scratch.join("empty");
     fs::create_dir(&folder)?;
-    read_snapshot(cluster, &replay.save(&folder).map_err(io::Error::other)?)
+    read_snapshot(cluster, File::open(replay.save(&folder).map_err(io::Error::other)?)?)
 }
 
-fn read_snapshot(cluster: ClusterId, path: &Path) -> io::Result<(SnapshotContent, Spool)> {
-    let mut file = Spool::Stored(File::open(path)?);
+fn read_snapshot(cluster: ClusterId, file: File) -> io::Result<(SnapshotContent, Spool)> {
+    let mut file = Spool::Stored(file);
     let content = SnapshotContent::read(cluster, file.rewound()?)?.map_err(io::Error::other)?;
     Ok((content, file))
 }

@@ -1,125 +1,156 @@
-//! Forms a cluster from a list of peers and a secret. See `docs/internals/formation.md`.
+//! Gives a node with a list of peers its data directory. See `docs/internals/formation.md`.
 //!
-//! A node with data starts with the ids in that data. Any other node asks its peers, and then joins
-//! their cluster, founds one, or waits. While it runs, its `duties` complete the formation.
+//! A node with data starts with the ids in that data. Any other node waits, until the members of a
+//! cluster dial it, or until an admin orders it to found one. While it runs, its `duties` complete
+//! the formation.
 //!
 //! Invariant: only the founder formats a first life. Every other directory comes from a rejoin.
 
+mod command;
 mod config;
 mod duties;
 mod folder;
+mod founder;
 mod founding;
+mod host;
 mod joining;
-mod plan;
-mod settings;
 mod survey;
 mod waiting;
 
-use std::path::PathBuf;
+use std::net::SocketAddr;
 use std::sync::Arc;
 
-use paxos_net::Identity;
+use paxos_core::{ClusterId, NodeId};
+use paxos_net::Credentials;
 
+pub use self::command::{FoundedCluster, FoundingCommand, FoundingError};
 pub use self::config::PeerConfig;
 pub(super) use self::duties::start_duties;
-use self::folder::{FolderContent, NodeFolder};
-pub use self::founding::BackupReader;
-pub use self::plan::FormationPlan;
-pub use self::settings::PeerSettings;
+use self::folder::FolderContent;
+pub(super) use self::founding::{Founder, prepare_directory};
+pub(super) use self::host::{HostPlan, PeerHost};
 use self::waiting::WaitingNode;
 use super::config::NodeConfig;
-use super::rejoin::{Setback, WaitReport};
+use super::rejoin::Setback;
+use crate::config::merged_settings::MergedSettings;
 use crate::config::start_error::StartError;
-use crate::database::Opener;
 use crate::log::{DataIdentity, DirectoryLock};
-use crate::runtime::clock::Clock;
 
 /// The name of this module in the log and in `RUST_LOG`.
-pub(super) const LOG_TARGET: &str = "paxos_actors::formation";
+const LOG_TARGET: &str = "paxos_actors::formation";
 
-/// The way of one node to a data directory.
-pub struct Formation {
-    plan: FormationPlan,
-    folder: NodeFolder,
-    /// Gives the first number of a new cluster.
-    pub clock: Clock,
-    /// `None`: the default configuration, if the service has a database.
-    pub(super) opener: Option<Opener>,
+/// Gets each reason for waiting, and a certificate with which to tell it over HTTPS.
+pub(super) type WaitReport =
+    Arc<dyn Fn(&Credentials, &str) -> Result<(), StartError> + Send + Sync>;
+
+/// The way of one host to a data directory, before each run of its node.
+pub(super) struct Formation {
+    host: Arc<PeerHost>,
+    /// The ids of the last run. The handle of the node has them too, so they never change.
+    ids: Option<(ClusterId, NodeId)>,
+}
+
+/// A node that has a data directory.
+pub(super) struct FormedNode {
+    pub(super) config: NodeConfig,
+    pub(super) settings: MergedSettings,
+    /// Whether a rejoin or a founding has just created that directory.
+    pub(super) has_new_data: bool,
 }
 
 impl Formation {
-    /// The formation of a node with this folder and this data directory.
-    ///
-    /// # Errors
-    /// If the folder is missing, or is not that of a node.
-    pub fn open(plan: FormationPlan, folder: PathBuf, data: PathBuf) -> Result<Self, StartError> {
-        let folder = NodeFolder::open(folder, data)?;
-        Ok(Formation { plan, folder, clock: Clock::Machine, opener: None })
+    pub(super) fn new(host: PeerHost) -> Self {
+        Formation { host: Arc::new(host), ids: None }
     }
 
-    /// Waits until the node has a data directory, and writes its other files. Returns `config` with
-    /// the cluster and the id from that directory. Until then, `config` only gives the node its
-    /// address, and `on_wait` gets each reason for waiting. It needs a runtime with one thread.
+    pub(super) fn host(&self) -> Arc<PeerHost> {
+        self.host.clone()
+    }
+
+    /// Waits until the node has a data directory, and writes its other files. With `damage`, the
+    /// present directory does not count, for that reason. It needs a runtime with one thread.
     ///
     /// # Errors
-    /// If the folder, the backup or the cluster needs an operator.
-    pub async fn run(
-        &self,
-        config: NodeConfig,
+    /// If the folder or the cluster needs an operator.
+    pub(super) async fn run(
+        &mut self,
+        bind: SocketAddr,
+        mut damage: Option<StartError>,
         on_wait: WaitReport,
-    ) -> Result<NodeConfig, StartError> {
-        let on_wait = Arc::new(on_wait);
+    ) -> Result<FormedNode, StartError> {
+        let folder = &self.host.folder;
+        let damaged_identity = folder.identity_bytes();
         let mut waiting = None;
+        let mut has_new_data = false;
         let identity = loop {
-            let loss = match self.folder.content()? {
-                FolderContent::Data(identity) => break identity,
-                FolderContent::Lost(loss) => loss,
+            // A new life has begun, or another volume was mounted.
+            if folder.identity_bytes() != damaged_identity {
+                damage = None;
+            }
+            let loss = match folder.content()? {
+                FolderContent::Data(identity) if damage.is_none() => break identity,
+                FolderContent::Data(_) => None,
+                // The operator wants to examine damaged files, so the node ends with the reason.
+                FolderContent::Lost(loss) if !folder.is_empty() && !self.host.rejoins()? => {
+                    return Err(loss);
+                }
+                FolderContent::Lost(loss) => Some(loss),
+                FolderContent::Missing => {
+                    damage = None;
+                    None
+                }
             };
             let node = match &mut waiting {
                 Some(node) => node,
-                none => none.insert(WaitingNode::new(self, &config, on_wait.clone())?),
+                none => {
+                    none.insert(WaitingNode::new(self.host(), bind, self.ids, on_wait.clone())?)
+                }
             };
-            match node.step(&loss).await {
-                Ok(()) => {}
+            match node.step(loss.as_ref().or(damage.as_ref())).await {
+                Ok(()) => has_new_data = true,
                 Err(Setback::Fatal(error)) => return Err(error),
                 Err(Setback::Wait(why)) => node.wait(why).await?,
             }
         };
         if let Some(mut node) = waiting {
             node.close_endpoint().await;
-        } else if self.plan.config.restore.is_some() {
-            tracing::warn!(target: LOG_TARGET, "PAXOS_RESTORE has no effect: this node has data");
+        } else if self.ids.is_none() && self.host.config.restore_command().is_some() {
+            tracing::warn!(target: LOG_TARGET, "PAXOS_RESTORE restores nothing: remove it");
         }
-        self.continue_as(&identity, config)
+        // A volume that has come late has its own `settings.toml`.
+        let settings = self.host.settings()?;
+        let config = self.continue_as(&identity, &settings)?;
+        Ok(FormedNode { config, settings, has_new_data })
     }
 
     /// Invariant: a node with data takes its ids from that data.
     fn continue_as(
-        &self,
+        &mut self,
         identity: &DataIdentity,
-        config: NodeConfig,
+        settings: &MergedSettings,
     ) -> Result<NodeConfig, StartError> {
         let DataIdentity { cluster, node, genesis, .. } = identity;
-        if let Some(pinned) = self.plan.config.cluster.filter(|pinned| pinned != cluster) {
+        let host = &self.host;
+        let data = host.folder.data.display();
+        if let Some(pinned) = host.config.cluster.filter(|pinned| pinned != cluster) {
             return Err(StartError::Peers(format!(
-                "PAXOS_CLUSTER_ID is {pinned}, but {} has the data of cluster {cluster}: correct \
-                 the variable or the path",
-                self.folder.data.display()
+                "PAXOS_CLUSTER_ID is {pinned}, but {data} has the data of cluster {cluster}: \
+                 correct the variable or the path"
             )));
         }
-        self.plan.service.check_runs(&genesis.service, genesis.service_version)?;
-        let stored = self.folder.cluster_file().filter(|file| file.cluster == *cluster);
-        let nodes = stored.map_or_else(|| joining::addresses_of(genesis), |file| file.nodes);
-        let config = self.plan.config_of_member(config, *cluster, *node, nodes)?;
+        if *self.ids.get_or_insert((*cluster, *node)) != (*cluster, *node) {
+            return Err(StartError::Peers(format!(
+                "{data} now has the data of another node: check its volume, and start again"
+            )));
+        }
+        host.service.check_runs(&genesis.service, genesis.service_version)?;
+        let stored = host.folder.cluster_file().ok().flatten();
+        let stored = stored.filter(|file| file.cluster == *cluster);
+        let nodes = stored.map_or_else(|| host::addresses_of(genesis), |file| file.nodes);
+        let config = host.config_of_member(*cluster, *node, nodes, settings);
         // A running node would read the new files, although this process cannot start.
-        let _lock = DirectoryLock::acquire(&self.folder.data)?;
-        self.write_files(&config)?;
+        let _lock = DirectoryLock::acquire(&host.folder.data)?;
+        host.write_files(&config)?;
         Ok(config)
-    }
-
-    fn write_files(&self, config: &NodeConfig) -> Result<(), StartError> {
-        let identity = Identity::peer(config.cluster.cluster, config.node);
-        self.folder.write_certificate(&self.plan, &identity, config.address()?)?;
-        self.folder.write_cluster_file(&config.cluster)
     }
 }

@@ -1,155 +1,146 @@
-//! A node without data asks its peers round after round, until it can join or found a cluster.
+//! A node without data waits, until the members of a cluster dial it or an admin orders a founding.
 
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
 use std::sync::Arc;
-use std::thread;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use paxos_core::internal::FoundingRounds;
 use paxos_core::{ClusterId, NodeId};
-use paxos_net::identity::ANY_CLUSTER;
+use paxos_net::Credentials;
 use paxos_net::internal::{
-    DiallingMembers, Discovery, FoundMember, PeerAnswer, PeerAnswers, WaitingEndpoint, WaitingPeer,
+    ClusterSearch, Discovery, FoundMember, FoundingStance, IncomingOrder, MemberDials, PeerAnswer,
+    PeerAnswers, WaitingEndpoint, WaitingPeer, describe_silence,
 };
-use paxos_net::{Client, ClientConfig, Credentials, Identity};
-use tokio::sync::oneshot;
-use tokio::time::{Instant, sleep};
+use paxos_net::wire::PeerList;
+use tokio::time::sleep;
 
-use super::folder::NodeFolder;
-use super::founding::Founding;
-use super::plan::FormationPlan;
-use super::survey::PeerSurvey;
-use super::{Formation, LOG_TARGET, joining};
-use crate::config::listen_address;
+use super::host::{PeerHost, addresses_of};
+use super::survey::FoundingTerms;
+use super::{LOG_TARGET, WaitReport, founder, joining};
 use crate::config::start_error::StartError;
-use crate::node::bootstrap::restore::NewCluster;
-use crate::node::config::NodeConfig;
-use crate::node::rejoin::{Rejoin, Setback, WaitReport, warn_of};
-use crate::runtime::clock::Clock;
-use crate::runtime::router::STACK_BYTES;
+use crate::node::rejoin::{Rejoin, Setback, warn_of};
 
-/// The pause between two rounds of questions.
-const ROUND_INTERVAL: Duration = Duration::from_millis(200);
+/// The pause between two rounds of questions, while members dial this node.
+const DIALLED_INTERVAL: Duration = Duration::from_millis(200);
 
-/// A founder listens for this long first. A member that the list omits dials it within this time.
-const LISTEN_TIME: Duration = Duration::from_secs(1);
-
-/// After the first answer of a member, the other peers have this long to show a second cluster.
-const FURTHER_ANSWERS: Duration = Duration::from_millis(300);
+/// The pause at all other times. An order or a first dial ends it.
+const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The first reason for a wait, before any peer has answered.
-const ASKING: &str = "this node asks them for their cluster";
-
-const CONFIRMING: &str =
-    "all peers are empty, and this node confirms that before it founds a cluster";
+const ASKING: &str = "this host asks its peers for their cluster";
 
 /// A node without data, from its first question until it has a directory.
-pub(super) struct WaitingNode<'a> {
-    formation: &'a Formation,
-    /// It has the listed peers as its nodes, and no cluster.
-    config: &'a NodeConfig,
-    address: &'a str,
-    admin: Credentials,
+pub(super) struct WaitingNode {
+    host: Arc<PeerHost>,
+    bind: SocketAddr,
+    /// The ids with which the node has run in this process.
+    former: Option<(ClusterId, NodeId)>,
+    credentials: Credentials,
     discovery: Discovery,
     /// `None` while the node asks for a life, for which its port must be free.
     endpoint: Option<WaitingEndpoint>,
-    /// When the endpoint was opened.
-    listens_since: Instant,
-    rounds: FoundingRounds,
+    /// The order that has ended the last pause.
+    order: Option<IncomingOrder>,
     stance: Arc<Stance>,
-    on_wait: Arc<WaitReport>,
+    on_wait: WaitReport,
 }
 
 /// What the node tells its peers. It uses the same for its own decision.
 struct Stance {
-    plan: FormationPlan,
-    folder: NodeFolder,
+    host: Arc<PeerHost>,
     /// Only the endpoint writes them.
-    dialling: DiallingMembers,
-    /// The cluster that has answered in the last round.
-    cluster: Mutex<Option<ClusterId>>,
+    dials: MemberDials,
+    /// Only the waiting node writes it.
     reason: Mutex<String>,
 }
 
-impl<'a> WaitingNode<'a> {
+impl WaitingNode {
     pub(super) fn new(
-        formation: &'a Formation,
-        config: &'a NodeConfig,
-        on_wait: Arc<WaitReport>,
+        host: Arc<PeerHost>,
+        bind: SocketAddr,
+        former: Option<(ClusterId, NodeId)>,
+        on_wait: WaitReport,
     ) -> Result<Self, StartError> {
-        let Formation { plan, folder, .. } = formation;
-        let address = config.address()?;
-        // The probes of a waiting node need a certificate in its folder.
-        folder.write_certificate(plan, &Identity::peer(ANY_CLUSTER, NodeId(0)), address)?;
-        on_wait(ASKING)?;
-        let admin = plan.admin()?;
-        let stance = Stance {
-            plan: plan.clone(),
-            folder: folder.clone(),
-            dialling: DiallingMembers::default(),
-            cluster: Mutex::default(),
-            reason: Mutex::new(ASKING.to_owned()),
-        };
+        let credentials = host.waiting_credentials()?;
+        on_wait(&credentials, ASKING)?;
+        let discovery = Discovery::new(&host.admin()?, &host.network);
+        let reason = Mutex::new(ASKING.to_owned());
         Ok(WaitingNode {
-            formation,
-            config,
-            address,
-            discovery: Discovery::new(&admin, &config.network)
-                .map_err(StartError::lacks("client"))?,
-            admin,
+            stance: Arc::new(Stance { host: host.clone(), dials: MemberDials::default(), reason }),
+            host,
+            bind,
+            former,
+            credentials,
+            discovery: discovery.map_err(StartError::lacks("client"))?,
             endpoint: None,
-            listens_since: Instant::now(),
-            rounds: FoundingRounds::default(),
-            stance: Arc::new(stance),
+            order: None,
             on_wait,
         })
     }
 
-    /// Asks all peers once, and acts on their answers. After `Ok`, the node has a data directory.
-    pub(super) async fn step(&mut self, loss: &StartError) -> Result<(), Setback> {
+    /// Obeys an order, or asks all peers once and acts on their answers. After `Ok`, the node has a
+    /// data directory. `loss` says why it has none, unless its volume is missing.
+    pub(super) async fn step(&mut self, loss: Option<&StartError>) -> Result<(), Setback> {
+        if let Some(order) = self.order.take() {
+            return self.obey(order).await;
+        }
+        let Some(loss) = loss else {
+            let missing = self.host.folder.missing_volume();
+            return Err(Setback::Wait(
+                missing.map_or(ASKING.into(), |why| format!("this host {why}")),
+            ));
+        };
+        let cluster = self.only_cluster()?;
         self.open_endpoint()?;
-        let plan = &self.formation.plan;
-        let has_listened = self.listens_since.elapsed() >= LISTEN_TIME;
-        let answers = self.ask_peers().await;
-        let survey = PeerSurvey::of(&answers, &plan.terms(), plan.config.cluster);
-        *self.stance.cluster.lock() = match &survey {
-            PeerSurvey::Cluster(member) => Some(member.cluster),
-            _ => None,
+        let endpoint = self.endpoint.as_mut().expect("it was just opened");
+        let search = tokio::select! {
+            biased;
+            order = endpoint.next_order() => return self.obey(order).await,
+            search = self.stance.search(&self.discovery, cluster) => search,
         };
-        let founder = &plan.config.peers.addresses()[0];
-        let why = match (survey, self.stance.objection()) {
-            (PeerSurvey::Cluster(member), _) => return self.join(member, &answers, loss).await,
-            (PeerSurvey::Blocked(why), _) => why,
-            (PeerSurvey::AllEmpty(_), Some(objection)) => format!("this node {objection}"),
-            _ if self.address != founder => {
-                format!("all peers are empty, and {founder} founds the cluster")
-            }
-            (PeerSurvey::AllEmpty(nonces), None) => {
-                if self.rounds.confirm(nonces) && has_listened {
-                    return Ok(self.found().await?);
-                }
-                CONFIRMING.to_owned()
-            }
-        };
-        Err(Setback::Wait(why))
+        match search.found {
+            Ok(Some(found)) => self.join(&found, &search.answers, loss).await,
+            Ok(None) => Err(Setback::Wait(self.describe_absence(&search.answers)?)),
+            Err(several) => Err(Setback::Wait(format!(
+                "{several}. Stop all but one, or choose one with PAXOS_CLUSTER_ID"
+            ))),
+        }
     }
 
     /// Reports why the last step has failed, and pauses.
-    pub(super) async fn wait(&mut self, why: String) -> Result<(), StartError> {
+    pub(super) async fn wait(&mut self, mut why: String) -> Result<(), StartError> {
         self.open_endpoint()?;
+        let is_dialled = !self.stance.dials.recent().is_empty();
+        // A published port or NAT can map one port to another, so this is no error.
+        if !is_dialled && !self.host.address.ends_with(&format!(":{}", self.bind.port())) {
+            why += &format!(
+                ". This host listens on port {} because of PAXOS_BIND or --bind, but its peers \
+                 dial {}",
+                self.bind.port(),
+                self.host.address
+            );
+        }
         self.report(why)?;
-        sleep(ROUND_INTERVAL).await;
+        let endpoint = self.endpoint.as_mut().expect("it was just opened");
+        tokio::select! {
+            biased;
+            order = endpoint.next_order() => self.order = Some(order),
+            () = self.stance.dials.added() => {}
+            () = sleep(if is_dialled { DIALLED_INTERVAL } else { IDLE_INTERVAL }) => {}
+        }
         Ok(())
     }
 
     pub(super) async fn close_endpoint(&mut self) {
+        self.order = None;
         if let Some(endpoint) = self.endpoint.take() {
             endpoint.close().await;
         }
     }
 
     fn report(&self, why: String) -> Result<(), StartError> {
-        (self.on_wait)(&why)?;
+        (self.on_wait)(&self.credentials, &why)?;
         let mut reason = self.stance.reason.lock();
         if *reason != why {
             tracing::info!(target: LOG_TARGET, "waiting: {why}");
@@ -164,153 +155,183 @@ impl<'a> WaitingNode<'a> {
         if self.endpoint.is_some() {
             return Ok(());
         }
-        let NodeConfig { cluster, node, bind, network, .. } = self.config;
-        let nonce = network.entropy.draw().map_err(StartError::lacks("random numbers"))?;
+        let nonce = self.host.draw()?;
         let stance = self.stance.clone();
-        let address = self.address.to_owned();
-        let answer = move || WaitingPeer {
-            address: address.clone(),
-            nonce,
-            terms: stance.plan.terms(),
-            objection: stance.objection(),
-            reason: stance.reason.lock().clone(),
+        let terms = self.host.terms(&self.host.settings()?);
+        let answer = move || {
+            let host = &stance.host;
+            let date_s = host.clock.date().as_secs();
+            let founding = FoundingStance { obstacle: stance.obstacle(), date_s };
+            let reason = stance.reason.lock().clone();
+            WaitingPeer::new(host.address.clone(), nonce, terms.clone(), founding, reason)
         };
-        let bind = bind.map_or_else(|| listen_address::choose(cluster, *node, false), Ok)?;
-        let credentials =
-            self.formation.plan.credentials(&Identity::peer(ANY_CLUSTER, NodeId(0)))?;
-        let dialling = self.stance.dialling.clone();
-        self.endpoint =
-            Some(WaitingEndpoint::bind(bind, network, &credentials, dialling, Arc::new(answer))?);
-        self.listens_since = Instant::now();
-        self.rounds = FoundingRounds::default();
+        self.endpoint = Some(WaitingEndpoint::bind(
+            self.bind,
+            &self.host.network,
+            &self.credentials,
+            self.stance.dials.clone(),
+            Arc::new(answer),
+        )?);
         Ok(())
     }
 
-    async fn ask_peers(&self) -> PeerAnswers {
-        let listed = self.formation.plan.config.peers.addresses().iter().cloned();
-        let others =
-            listed.chain(self.stance.dialling.addresses()).filter(|other| other != self.address);
-        let patience = |answer: &PeerAnswer| {
-            matches!(answer, PeerAnswer::Member(_)).then_some(FURTHER_ANSWERS)
+    /// The cluster that this host may join; `None` if it may join any.
+    fn only_cluster(&self) -> Result<Option<ClusterId>, Setback> {
+        let named = self.host.folder.named_cluster()?.or(self.former.map(|(cluster, _)| cluster));
+        match (self.host.config.cluster, named) {
+            (Some(pinned), Some(named)) if pinned != named => Err(Setback::Wait(format!(
+                "PAXOS_CLUSTER_ID is {pinned}, but this host has been a member of cluster {named}: \
+                 correct the variable, or empty {}",
+                self.host.folder.path.display()
+            ))),
+            (pinned, named) => Ok(pinned.or(named)),
+        }
+    }
+
+    /// Why the node waits if no member of a cluster that it may join has answered.
+    fn describe_absence(&self, answers: &PeerAnswers) -> Result<String, StartError> {
+        let host = &self.host;
+        let own_obstacle = self.stance.obstacle();
+        let terms = host.terms(&host.settings()?);
+        let terms = FoundingTerms { agreed: &terms, has_backup: true };
+        let mut problems =
+            Vec::from_iter(own_obstacle.iter().map(|why| format!("this host {why}")));
+        for (entry, answer) in answers.iter().filter(|(entry, _)| !host.is_own(entry)) {
+            match answer {
+                Err(error) => problems.push(describe_silence(entry, error)),
+                // Hosts that have lost their volumes together would all repeat each other.
+                Ok(PeerAnswer::Waiting(_)) if own_obstacle.is_some() => {}
+                Ok(answer) => problems.extend(terms.check(entry, answer).err()),
+            }
+        }
+        if own_obstacle.is_some() {
+            return Ok(problems.join("; "));
+        }
+        let command = match host.config.restore_command() {
+            Some(command) => format!("PAXOS_RESTORE restores nothing: run `{command}` once"),
+            None => "To create one, run `init` once, or `restore BACKUP`".to_owned(),
         };
-        self.discovery.ask_all(others, None, patience).await
+        let found = if problems.is_empty() {
+            "all peers are empty".to_owned()
+        } else {
+            problems.join("; ")
+        };
+        Ok(format!(
+            "no cluster answers: {found}. If these hosts had data, mount their volumes. {command}"
+        ))
+    }
+
+    async fn obey(&mut self, order: IncomingOrder) -> Result<(), Setback> {
+        self.report("this host founds a cluster, as an admin has ordered".to_owned())?;
+        let own_obstacle = || self.stance.obstacle();
+        let founded = founder::obey(&self.host, order, &self.discovery, &own_obstacle);
+        founded.await.map_err(|why| Setback::Wait(format!("an order has founded nothing: {why}")))
     }
 
     async fn join(
         &mut self,
-        member: FoundMember,
+        found: &FoundMember,
         answers: &PeerAnswers,
         loss: &StartError,
     ) -> Result<(), Setback> {
-        let Formation { plan, folder, .. } = self.formation;
-        let FoundMember { cluster, service, nodes, .. } = member;
-        plan.service.check_runs(&service, 1)?;
-        let client = Client::new_on(
-            ClientConfig::new(cluster, nodes, self.admin.clone()),
-            &self.config.network,
-        );
-        let client = client.map_err(StartError::lacks("client"))?;
-        let client = client.with_adaptive_timeout(ClientConfig::TIMEOUT_ROUND_TRIPS);
-        let mut found = joining::find_or_add(&client, cluster, self.address, folder).await;
-        // A silent peer may know that the cluster has opened.
-        if matches!(found, Err(Setback::Wait(_)))
-            && answers.values().all(Result::is_ok)
-            && joining::is_lost_founder(&client, self.address).await
-        {
-            found = Err(Setback::Wait(format!(
-                "this node has founded cluster {cluster}, which has not opened as far as the \
-                 remaining disks show. Mount any missing volume. If none is missing, stop the \
-                 other hosts, move their folders away, and start them again"
-            )));
-        }
+        let host = self.host.clone();
+        let cluster = found.cluster;
+        host.service.check_runs(&found.service, 1)?;
+        let dials = self.stance.dials.recent();
+        let former = self.former.map(|(_, node)| node);
+        let node = joining::dialled_node(found, answers, &dials, &host.address, former);
+        let node = node.map_err(Setback::Wait)?;
+
+        let client = joining::client_of(&host, found)?;
+        let have_all_answered = answers.values().all(Result::is_ok);
+        let membership = joining::confirm_membership(&host, &client, node, have_all_answered).await;
         client.close().await;
-        let (node, membership) = found?;
-        let nodes = joining::addresses_of(&membership);
-        let config = plan.config_of_member(self.config.clone(), cluster, node, nodes)?;
-        self.formation.write_files(&config)?;
+        let membership = membership?;
+
+        // The folder names the cluster only now. A survivor without a quorum would otherwise mark
+        // each emptied host again, and these would refuse the restore.
+        if host.folder.missing_volume().is_some() {
+            return Err(Setback::Wait("the folder of this host has just changed".to_owned()));
+        }
+        let settings = host.settings()?;
+        let mut config = host.config_of_member(cluster, node, addresses_of(&membership), &settings);
+        host.folder.create_data_directory()?;
+        host.write_files(&config)?;
         self.close_endpoint().await;
+
+        // Members that have moved answer at other addresses than the membership has.
+        config.cluster.nodes.extend(found.nodes.clone());
+        config.bind = Some(self.bind);
         let on_wait = self.on_wait.clone();
-        let on_wait = Box::new(move |why: &str| on_wait(why));
-        Rejoin::with(config, folder.data.clone(), plan.service, on_wait).try_once(loss).await?;
+        let credentials = self.credentials.clone();
+        let on_wait = Box::new(move |why: &str| on_wait(&credentials, why));
+        let mut rejoin = Rejoin::with(config, host.folder.data.clone(), host.service, on_wait);
+        rejoin.is_dialled = true;
+        rejoin.try_once(loss).await?;
         tracing::info!(target: LOG_TARGET, "joins cluster {cluster} as node {}", node.0);
         // A new host begins as a learner, so a voter has had data.
-        if membership.quorums.contains(node) {
+        if membership.quorums.contains(node) || former.is_some() {
             warn_of(loss);
         }
-        Ok(())
-    }
-
-    async fn found(&self) -> Result<(), StartError> {
-        let Formation { plan, folder, clock, opener } = self.formation;
-        let draw =
-            || self.config.network.entropy.draw().map_err(StartError::lacks("random numbers"));
-        let id = ClusterId(u128::from(draw()?) << 64 | u128::from(draw()?));
-        let genesis = plan.genesis()?;
-        let overrides_lease = plan.settings.lease.is_some();
-        let founding = Founding {
-            id,
-            cluster: NewCluster { genesis, overrides_lease, clock: clock.clone() },
-            data: folder.data.clone(),
-            backup: plan.config.restore.clone().map(|path| (path, plan.read_backup.clone())),
-            opener: opener.clone(),
-        };
-        let state = match &plan.config.restore {
-            Some(path) => format!("the backup {}", path.display()),
-            None => "AN EMPTY STATE".to_owned(),
-        };
-        self.report(format!("this node founds a cluster with {state}"))?;
-        let found = plan.found;
-        match clock {
-            // The endpoint must answer during a long restore.
-            Clock::Machine => in_thread(move || found(founding)).await??,
-            Clock::Runtime(_) => found(founding)?,
-        }
-        let former = folder
-            .cluster_file()
-            .map(|file| format!(" This host belonged to cluster {}.", file.cluster));
-        tracing::warn!(
-            target: LOG_TARGET,
-            "FOUNDED A NEW CLUSTER WITH {state}, because all listed peers were empty.{} If you \
-             expected their data, stop them now, and check their volumes. Otherwise set \
-             PAXOS_CLUSTER_ID={id} on all hosts, which forbids a further founding",
-            former.unwrap_or_default()
-        );
         Ok(())
     }
 }
 
 impl Stance {
-    /// Why no cluster may be founded with this node.
-    fn objection(&self) -> Option<String> {
-        if let Some(pinned) = self.plan.config.cluster {
+    /// Asks the listed peers. If none of them has a cluster, it asks the hosts that dial this one:
+    /// the list of a host need not have the members that were added later.
+    async fn search(&self, discovery: &Discovery, cluster: Option<ClusterId>) -> ClusterSearch {
+        let listed = &self.host.config.peers;
+        let search = discovery.find_cluster(listed, cluster, None).await;
+        let callers = self.dials.recent().into_iter().map(|dial| dial.from.to_string());
+        let callers = Vec::from_iter(callers.collect::<BTreeSet<_>>()).join(",");
+        if matches!(search.found, Ok(None))
+            && let Ok(callers) = callers.parse::<PeerList>()
+            && let of_callers = discovery.find_cluster(&callers, cluster, None).await
+            && !matches!(of_callers.found, Ok(None))
+        {
+            return of_callers;
+        }
+        search
+    }
+
+    /// Why no cluster may be founded with this node, as words that follow its name.
+    fn obstacle(&self) -> Option<String> {
+        let folder = &self.host.folder;
+        if let Some(missing) = folder.missing_volume() {
+            return Some(missing);
+        }
+        if let Some(pinned) = self.host.config.cluster {
             return Some(format!(
                 "has PAXOS_CLUSTER_ID, and waits for cluster {pinned}. If all its disks are lost, \
-                 remove that variable on all hosts to restore it or to start over"
+                 remove that variable on all hosts, and run `restore BACKUP` or `init`"
             ));
         }
-        if self.plan.config.restore_until.is_some() && self.plan.config.restore.is_none() {
-            return Some("has PAXOS_RESTORE_UNTIL without PAXOS_RESTORE: set both or none".into());
-        }
-        if !self.folder.is_empty() {
-            let data = self.folder.data.display();
+        let start_over = format!(
+            "If all its disks are lost, empty {} on all hosts, and run `restore BACKUP` or `init`",
+            folder.path.display()
+        );
+        if !folder.is_empty() {
+            let data = folder.data.display();
             return Some(format!(
-                "has damaged data in {data}. To start over, move that folder away"
+                "has damaged data in {data}, and waits for its cluster. To start over, move that \
+                 data away. {start_over}"
             ));
         }
-        if let Some(cluster) = *self.cluster.lock() {
-            return Some(format!("reaches a member of cluster {cluster}"));
+        match folder.named_cluster() {
+            Ok(None) => {}
+            Ok(Some(cluster)) => {
+                return Some(format!(
+                    "has been a member of cluster {cluster}, and waits for it. {start_over}"
+                ));
+            }
+            Err(error) => return Some(format!("has a cluster file that it cannot read: {error}")),
         }
-        let member = self.dialling.addresses().into_iter().next()?;
-        Some(format!("is dialled by {member}, a member of a cluster. To start over, stop that one"))
+        let dial = self.dials.recent().into_iter().next()?;
+        Some(format!(
+            "is dialled by {} as node {} of cluster {}. Give both the same secret, or stop that \
+             member to start over",
+            dial.from, dial.node.0, dial.cluster
+        ))
     }
-}
-
-async fn in_thread<T: Send + 'static>(
-    work: impl FnOnce() -> T + Send + 'static,
-) -> Result<T, StartError> {
-    let (sender, result) = oneshot::channel();
-    let thread = thread::Builder::new().name("founding".to_owned()).stack_size(STACK_BYTES);
-    thread.spawn(move || sender.send(work()).ok()).map_err(StartError::no_thread)?;
-    let panicked = "the service has panicked in the founding: read the reason in the log";
-    result.await.map_err(|_| StartError::Panicked(panicked.to_owned()))
 }

@@ -33,7 +33,7 @@ const GROUP_BYTES: u64 = 1 << 20;
 /// # use paxos_actors::{Migration, Node, NodeId, StateMachine};
 /// # async fn start<S: StateMachine>() -> Result<(), Box<dyn std::error::Error>> {
 /// Migration::new("my-cluster/cluster.toml", NodeId(1)).run::<S>()?;
-/// let node = Node::<S>::builder("my-cluster/cluster.toml", NodeId(1)).start().await?;
+/// let node = Node::<S>::builder("my-cluster/cluster.toml", NodeId(1)).spawn().await?;
 /// # Ok(()) }
 /// ```
 #[derive(Clone, Debug)]

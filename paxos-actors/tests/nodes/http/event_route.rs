@@ -6,7 +6,7 @@ use std::net::{SocketAddr, TcpStream};
 
 use paxos_actors::http::Method;
 use paxos_actors::{
-    Access, AccessContext, Context, Encoding, Node, NodeBuilder, StateMachine, TopicFilter,
+    Access, AccessContext, Context, Encoding, NodeBuilder, NodeHandle, StateMachine, TopicFilter,
 };
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -51,7 +51,7 @@ impl<const IS_COMPACT: bool> StateMachine for Board<IS_COMPACT> {
 }
 
 struct Served<const IS_COMPACT: bool> {
-    node: Node<Board<IS_COMPACT>>,
+    node: NodeHandle,
     _files: Cluster,
 }
 
@@ -60,7 +60,7 @@ impl<const IS_COMPACT: bool> Served<IS_COMPACT> {
         change: fn(NodeBuilder<Board<IS_COMPACT>>) -> NodeBuilder<Board<IS_COMPACT>>,
     ) -> Self {
         let files = Cluster::init::<Board<IS_COMPACT>>(1);
-        let node = change(files.builder(1).http(LOCAL)).start().await.unwrap();
+        let node = change(files.builder(1).http(LOCAL)).spawn().await.unwrap();
         answered(async || node.client().read_index().await).await;
         Served { node, _files: files }
     }

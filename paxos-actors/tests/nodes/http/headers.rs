@@ -119,7 +119,7 @@ async fn a_conditional_read_gets_the_whole_answer_unless_its_condition_is_false(
 #[actix_rt::test]
 async fn a_service_can_evaluate_a_condition_itself() {
     let files = Cluster::init::<Sum>(1);
-    let node = files.builder(1).http(LOCAL).routes(ROUTES).start().await.unwrap();
+    let node = files.builder::<Sum>(1).http(LOCAL).routes(ROUTES).spawn().await.unwrap();
     let cluster = Servers { files, nodes: vec![node] };
     let if_match = "If-Match: \"7\"\r\n";
     assert_eq!(cluster.send(1, "PUT /tagged?by=1", if_match, "").await, ok("\"7\""));

@@ -43,7 +43,9 @@ async fn a_restarted_peer_refuses_the_old_disk_and_stops_at_the_fork() {
     let mut cluster = Cluster::init::<Jobs>(3);
     let synced = Arc::new(AtomicU64::new(0));
     let observer = observe_node_3(synced.clone());
-    cluster.start_with::<Jobs>(1, &|node| node.observer = Some(observer.clone())).await.unwrap();
+    let observe =
+        move |node: &mut paxos_actors::Environment| node.observer = Some(observer.clone());
+    cluster.start_with::<Jobs>(1, &observe).await.unwrap();
     cluster.start::<Jobs>(3).await.unwrap();
     cluster.run::<Jobs>(1, Command::Add).await;
     let data = cluster.folder(3).join("data");

@@ -80,7 +80,9 @@ async fn a_new_leader_keeps_the_time_that_has_passed_since_the_last_command() {
         }
     });
     let mut cluster = Cluster::init::<Jobs>(2);
-    cluster.start_with::<Jobs>(1, &|node| node.observer = Some(observer.clone())).await.unwrap();
+    let observe =
+        move |node: &mut paxos_actors::Environment| node.observer = Some(observer.clone());
+    cluster.start_with::<Jobs>(1, &observe).await.unwrap();
     cluster.start::<Jobs>(2).await.unwrap();
     cluster.run::<Jobs>(1, Command::Schedule(HOUR)).await;
     let later = cluster.run::<Jobs>(1, Command::ShowClocks).await.time().after(SECOND);

@@ -3,7 +3,7 @@
 use std::fs;
 
 use paxos_actors::log::{self, Directory};
-use paxos_actors::{InitOptions, NodeId, NodeSettings, StartError};
+use paxos_actors::{InitOptions, NodeId, StartError};
 use paxos_core::{FrameworkVersion, VersionEnvelope};
 use paxos_net::{ClientError, NodeDetails};
 
@@ -66,13 +66,13 @@ async fn a_cluster_switches_when_its_last_member_agrees() {
 
 /// A single node needs no answers, so it would switch as soon as it leads.
 #[actix_rt::test]
-async fn a_node_holds_the_upgrade_unless_the_builder_has_other_settings() {
+async fn a_node_holds_the_upgrade_while_its_file_says_so() {
     let mut cluster = init_in_v1(1, |_| {});
     let settings = cluster.folder(1).join("settings.toml");
     std::os::unix::fs::symlink("missing.toml", &settings).unwrap();
-    assert!(matches!(cluster.builder::<Sum>(1).start().await, Err(StartError::Settings { .. })));
+    assert!(matches!(cluster.builder::<Sum>(1).spawn().await, Err(StartError::Settings { .. })));
     fs::write(&settings, "hold_upgrades = true").unwrap();
-    let error = cluster.builder::<Sum>(1).start().await.err().unwrap();
+    let error = cluster.builder::<Sum>(1).spawn().await.err().unwrap();
     assert!(matches!(error, StartError::Settings { .. }), "{error}");
     assert!(error.to_string().contains("hold_upgrades"), "{error}");
 
@@ -81,9 +81,9 @@ async fn a_node_holds_the_upgrade_unless_the_builder_has_other_settings() {
     assert_eq!(snapshot_version(&cluster).await, FrameworkVersion::V1);
     cluster.stop(1).await;
 
-    let builder = cluster.builder::<Sum>(1);
+    fs::remove_file(&settings).unwrap();
     let any_port = "127.0.0.1:0".parse().unwrap();
-    let node = builder.bind(any_port).settings(NodeSettings::default()).start().await.unwrap();
+    let node = cluster.builder::<Sum>(1).bind(any_port).spawn().await.unwrap();
     until("the node switches", async || stored_format(&cluster, 1) == 11).await;
     node.stop().await;
 }

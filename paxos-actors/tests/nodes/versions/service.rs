@@ -112,7 +112,7 @@ async fn a_replica_stops_at_a_command_it_cannot_decode_and_continues_after_its_u
 
     assert_eq!(cluster.propose::<New<false>>(1, NewCommand::Double).await, 20);
     let failure = cluster.failure(3).await;
-    assert!(matches!(failure, Failure::Undecodable(_)), "{failure}");
+    assert!(matches!(*failure, Failure::Undecodable(_)), "{failure}");
     assert_eq!(failure.exit_code(), 78);
     // The node fails again when it reads its log or receives the command again.
     assert_eq!(cluster.refusal::<Old>(3).await, failure.to_string());

@@ -1,7 +1,9 @@
-//! The variables of a cluster that forms itself, and the answer of a waiting peer.
+//! The variables of a host with a list of peers, the answer of a waiting one, and an order to it.
 
-use paxos_actors::internal::PeerSettings;
-use paxos_net::internal::{FormationTerms, WaitingPeer};
+use paxos_actors::internal::SettingsLayer;
+use paxos_net::internal::{
+    FormationTerms, FoundingOrder, FoundingStance, OrderAnswer, WaitingPeer,
+};
 use paxos_net::pki::ClusterSecret;
 use paxos_net::wire::PeerList;
 use paxos_net::{Codec, Credentials};
@@ -26,8 +28,10 @@ pub fn parse(input: &[u8]) -> bool {
     peers.is_ok()
         | credentials.is_ok()
         | secret.is_ok()
-        | PeerSettings::parse(&text).is_ok()
+        | SettingsLayer::parse(&text).is_ok()
         | Codec::Json.decode::<WaitingPeer>(input).is_ok()
+        | Codec::Json.decode::<FoundingOrder>(input).is_ok()
+        | Codec::Json.decode::<OrderAnswer>(input).is_ok()
 }
 
 pub fn seeds() -> Vec<Vec<u8>> {
@@ -37,13 +41,14 @@ pub fn seeds() -> Vec<Vec<u8>> {
         policy: "fixed".to_owned(),
         restores: false,
     };
-    let waiting = WaitingPeer {
-        address: "h2:7400".to_owned(),
-        nonce: 7,
-        terms,
-        objection: Some("has damaged data".to_owned()),
-        reason: String::new(),
+    let order = FoundingOrder {
+        peers: terms.peers.clone(),
+        service: terms.service.clone(),
+        backup_of: None,
     };
+    let answer = OrderAnswer::Refused { reason: "has damaged data".to_owned(), exit_code: 78 };
+    let stance = FoundingStance { obstacle: Some("has damaged data".to_owned()), date_s: 1 };
+    let waiting = WaitingPeer::new("h2:7400".to_owned(), 7, terms, stance, String::new());
     vec![
         PEERS.into(),
         format!("{SECRET},{SECRET}").into(),
@@ -51,5 +56,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
         "priority = 2\nlease = '1s'\n[election]\npolicy = 'phi'".into(),
         "{ phase1 = 3, phase2 = 1, snapshots.keep = 3 }".into(),
         Codec::Json.encode(&waiting).to_vec(),
+        Codec::Json.encode(&order).to_vec(),
+        Codec::Json.encode(&answer).to_vec(),
     ]
 }

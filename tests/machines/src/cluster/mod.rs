@@ -6,6 +6,7 @@ mod faults;
 mod links;
 mod members;
 mod monitor;
+mod process;
 mod spec;
 
 use std::collections::BTreeMap;
@@ -19,11 +20,10 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use paxos_actors::clock::{Clock, RuntimeClock};
 use paxos_actors::log::{
-    self, DataIdentity, DiskOperation, Log, LogError, MemoryDisk, OpenError, SnapshotError,
+    self, DataIdentity, DiskOperation, LogError, MemoryDisk, OpenError, SnapshotError,
 };
 use paxos_actors::{
-    ClusterFile, Environment, Failure, NodeConfig, NodeHandle, NodeSettings, NodeStep, Observer,
-    StartError, Writes,
+    ClusterFile, Failure, NodeConfig, NodeHandle, NodeSettings, NodeStep, Observer, StartError,
 };
 use paxos_core::{Ballot, Election, MemberRole, NodeId, Random, Recovered, Time};
 use paxos_net::{Client, Entropy, Network};
@@ -31,8 +31,9 @@ use tempfile::TempDir;
 use tokio::time::{Instant, timeout_at};
 
 pub use self::monitor::{Monitor, NoCheckers};
+use self::process::{NodeProcess, read_log};
 pub use self::spec::{ClusterSpec, node_address};
-use crate::credentials::{self, CLUSTER};
+use crate::credentials::CLUSTER;
 use crate::fault_kind::FaultKind;
 use crate::switch::{Host, Switch, address_of};
 use crate::syncs::{DiskDelays, Syncs};
@@ -40,6 +41,9 @@ use crate::trace::{Trace, describe};
 
 /// The clocks of two nodes differ by up to this at the start, about twelve days.
 const CLOCK_OFFSET_MAX: Duration = Duration::from_secs(1 << 20);
+
+/// The folder of a node without a database. The node finds no settings there.
+const NO_FOLDER: &str = "/nonexistent";
 
 /// A cluster with its own network.
 pub struct VirtualCluster {
@@ -216,31 +220,30 @@ impl VirtualCluster {
         let observed = Arc::new(AtomicBool::new(true));
         let observer = self.observer(node, &observed);
         let machine = self.nodes.get_mut(&node).ok_or("there is no such node")?;
-        let change_election = self.change_election.clone();
-        let environment = Environment {
-            credentials: credentials::of_node(node),
-            disk: Box::new(machine.disk.clone()),
-            snapshots: Box::new(machine.disk.clone()),
-            lock: None,
-            writes: Writes::Delayed(
-                self.syncs.for_disk(self.random.draw(), machine.delays.clone()),
-            ),
+        let process = NodeProcess {
+            node,
+            file: machine.file.clone(),
+            disk: machine.disk.clone(),
             clock: Clock::Runtime(machine.clock.clone()),
+            syncs: self.syncs.clone(),
+            sync_seed: self.random.draw(),
+            delays: machine.delays.clone(),
             network: Network {
                 sockets: Arc::new(host.clone()),
                 entropy: Entropy::seeded(self.random.draw()),
             },
-            election: Box::new(move |election| Box::new(change_election(election))),
-            observer: Some(observer),
+            observer,
+            monitor: self.monitor.clone(),
+            change_election: self.change_election.clone(),
         };
-        let mut folder = PathBuf::new();
+        let mut folder = PathBuf::from(NO_FOLDER);
         if self.spec.has_database {
             let copy =
                 database::copy_of(machine.database.take()).map_err(|error| error.to_string())?;
-            folder.push(machine.database.insert(copy).path());
+            folder = machine.database.insert(copy).path().to_owned();
         }
         let config = NodeConfig::new(machine.file.clone(), node, folder);
-        match (self.spec.start)(environment, config, machine.settings.clone()) {
+        match (self.spec.start)(process.into_surroundings(), config, machine.settings.clone()) {
             Ok(_) if machine.damaged => Err(format!("recovery: {node} starts from a damaged disk")),
             Ok(started) => {
                 (self.on_start)(&started);
@@ -312,15 +315,9 @@ impl VirtualCluster {
         &mut self,
         until: Instant,
     ) -> Result<Option<(NodeId, FaultKind)>, String> {
-        let (node, failure) = loop {
-            let stopped = timeout_at(until, self.failure()).await;
-            self.check_violation()?;
-            match stopped {
-                Err(_) => return Ok(None),
-                Ok((node, failure)) if failure.needs_restart() => self.restart(node).await?,
-                Ok(stopped) => break stopped,
-            }
-        };
+        let stopped = timeout_at(until, self.failure()).await;
+        self.check_violation()?;
+        let Ok((node, failure)) = stopped else { return Ok(None) };
         let expected_fault = self.nodes.get(&node).and_then(|machine| machine.expected_fault);
         let observed_fault = match &*failure {
             Failure::Log(LogError::Sync { .. }) => Some(FaultKind::SyncError),
@@ -336,12 +333,6 @@ impl VirtualCluster {
         self.trace.action(&node.to_string(), &failure.to_string(), text);
         self.crash(node);
         Ok(Some((node, fault)))
-    }
-
-    /// Restarts a node after its roles have changed.
-    async fn restart(&mut self, node: NodeId) -> Result<(), String> {
-        self.stop(node).await;
-        self.start(node)
     }
 
     /// Waits for the first node that stops by itself.
@@ -370,10 +361,6 @@ impl VirtualCluster {
             failed = self.failure() => Some(failed),
             () = ready(()) => None,
         };
-        if let Some((node, _)) = failed.iter().find(|(_, failure)| failure.needs_restart()) {
-            self.restart(*node).await?;
-            return self.check_violation();
-        }
         let failed = failed.map(|(node, failure)| format!("{node}: {failure}"));
         failed.map_or_else(|| self.check_violation(), Err)
     }
@@ -428,10 +415,6 @@ impl Machine {
 
     /// Reads a copy of the disk, as a starting node would.
     fn read(&self, node: NodeId, file: &ClusterFile) -> Result<Recovered, String> {
-        let mut copy = self.disk.lock().clone();
-        // Only the contents matter here. The node itself starts on the full disk.
-        copy.faults.no_space = false;
-        let opened = Log::open(Box::new(copy.shared()), CLUSTER, node, file.log.clone());
-        opened.map(|(_, recovered, _)| recovered).map_err(|error| format!("{node}: {error}"))
+        read_log(&self.disk, node, file).map_err(|error| format!("{node}: {error}"))
     }
 }

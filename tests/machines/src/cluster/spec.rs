@@ -3,10 +3,9 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use paxos_actors::internal::Rejoin;
-use paxos_actors::{
-    ClusterFile, Environment, Node, NodeConfig, NodeHandle, NodeSettings, StartError,
-};
+use futures_util::FutureExt;
+use paxos_actors::internal::{Rejoin, Surroundings, spawn_in};
+use paxos_actors::{ClusterFile, NodeBuilder, NodeConfig, NodeHandle, NodeSettings, StartError};
 use paxos_core::{Membership, NodeId, StateMachine};
 use paxos_net::{ClientConfig, Credentials};
 
@@ -31,8 +30,8 @@ pub struct ClusterSpec {
     pub file: ClusterFile,
     /// The initial settings of each node.
     pub settings: NodeSettings,
-    /// Starts a node of the service.
-    pub start: fn(Environment, NodeConfig, NodeSettings) -> Result<NodeHandle, StartError>,
+    /// Starts the loop of a node of the service. Its data directory is its folder.
+    pub start: fn(Surroundings, NodeConfig, NodeSettings) -> Result<NodeHandle, StartError>,
     /// Prepares the rejoin of a node of the service.
     pub rejoin: fn(NodeConfig, Credentials, PathBuf, WaitReport) -> Rejoin,
     /// Whether the service has a database. Each machine then has a real, temporary folder for it.
@@ -62,8 +61,11 @@ impl ClusterSpec {
             genesis: members.with_service(S::NAME, S::VERSION),
             file,
             settings: NodeSettings::default(),
-            start: |environment, config, settings| {
-                Node::<S>::start_on_with(environment, config, settings).map(Node::into_handle)
+            start: |surroundings, config, settings| {
+                let data = config.folder.clone();
+                let node = NodeBuilder::<S>::from(config).data_dir(data).settings(settings);
+                let started = spawn_in(node, surroundings).now_or_never();
+                started.expect("a node with a cluster file starts or fails at once")
             },
             rejoin: Rejoin::new::<S>,
             has_database: S::default().external_state().is_some(),

@@ -1,24 +1,43 @@
-//! Checks the commands that the clusters of one formation acknowledge.
+//! Checks the clusters that the orders of one run found, and the commands that they acknowledge.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::panic::resume_unwind;
+use std::time::Duration;
 
 use paxos_core::{ClusterId, Context, StateMachine};
 use serde::{Deserialize, Serialize};
 
-/// The numbers of all commands. The reply is the first number of the cluster.
+/// The service panics at this command.
+pub(super) const FAILING_COMMAND: u64 = 0;
+
+/// `init` allows a clock to be a minute ahead, and the date is rounded.
+const DATE_TOLERANCE: Duration = Duration::from_secs(61);
+
+/// The numbers of all commands.
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub(super) struct Numbers(Vec<u64>);
+pub(super) struct Numbers(pub(super) Vec<u64>);
+
+/// What a command has seen of its cluster.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Receipt {
+    first_number: u64,
+    date: Option<Duration>,
+}
 
 impl StateMachine for Numbers {
     const NAME: &'static str = "numbers";
     type Command = u64;
-    type Reply = u64;
+    type Reply = Receipt;
     type Query = ();
     type Answer = Vec<u64>;
 
-    fn apply(&mut self, context: &mut Context<'_>, number: u64) -> u64 {
+    fn apply(&mut self, context: &mut Context<'_>, number: u64) -> Receipt {
         self.0.push(number);
-        context.first_number()
+        if number == FAILING_COMMAND {
+            // Unlike `panic!`, this prints nothing.
+            resume_unwind(Box::new("a planted failure"));
+        }
+        Receipt { first_number: context.first_number(), date: context.date() }
     }
 
     fn query(&self, (): ()) -> Vec<u64> {
@@ -30,14 +49,19 @@ impl StateMachine for Numbers {
 struct ClusterHistory {
     /// The hosts that have had a data directory of it.
     hosts: BTreeSet<usize>,
+    /// The commands that it has acknowledged, and those of its backup.
     commands: BTreeSet<u64>,
 }
 
+#[derive(Default)]
 pub(super) struct History {
     listed: usize,
+    /// The hosts below this index may have data: the listed ones, and those that were added.
+    members: usize,
+    orders: usize,
     clusters: BTreeMap<ClusterId, ClusterHistory>,
-    /// The cluster of the data directory of each host.
-    data: BTreeMap<usize, ClusterId>,
+    /// The cluster of the data directory on each volume.
+    data: BTreeMap<u64, ClusterId>,
     /// The cluster that was founded last.
     newest: Option<ClusterId>,
     /// The cluster that has acknowledged a command last, and its first number.
@@ -48,33 +72,46 @@ pub(super) struct History {
 
 impl History {
     pub(super) fn new(listed: usize) -> Self {
-        History {
-            listed,
-            clusters: BTreeMap::new(),
-            data: BTreeMap::new(),
-            newest: None,
-            serving: None,
-            last_command: 0,
-            violation: None,
-        }
+        History { listed, members: listed, ..History::default() }
     }
 
-    /// A host has a data directory of this cluster.
-    pub(super) fn on_data(&mut self, host: usize, cluster: ClusterId) {
+    /// The operator has begun `init` or `restore`.
+    pub(super) fn on_order(&mut self) {
+        self.orders += 1;
+    }
+
+    /// A `restore` has founded this cluster from a backup with these commands.
+    pub(super) fn on_restored(&mut self, cluster: ClusterId, commands: &[u64]) {
+        self.clusters.entry(cluster).or_default().commands.extend(commands);
+    }
+
+    /// The operator adds the next further host.
+    pub(super) fn on_member_added(&mut self) {
+        self.members += 1;
+    }
+
+    /// A host has a data directory of this cluster on this volume.
+    pub(super) fn on_data(&mut self, host: usize, volume: u64, cluster: ClusterId) {
+        if host >= self.members {
+            self.fail(format!("host {host} has got a life, but is a stranger or a clone"));
+        }
         if !self.clusters.contains_key(&cluster) {
             self.newest = Some(cluster);
-            if let Some((other, _)) = self.data.range(..self.listed).next() {
-                self.fail(format!("cluster {cluster} is founded while host {other} has data"));
+            if self.clusters.len() >= self.orders {
+                self.fail(format!("cluster {cluster} exists without an order of its own"));
+            }
+            if let Some(other) = self.data.values().next() {
+                self.fail(format!("cluster {cluster} is founded while a host has data of {other}"));
             }
         }
         self.clusters.entry(cluster).or_default().hosts.insert(host);
-        if self.data.insert(host, cluster).is_some_and(|former| former != cluster) {
+        if self.data.insert(volume, cluster).is_some_and(|former| former != cluster) {
             self.fail(format!("host {host} has given up its data"));
         }
     }
 
-    pub(super) fn on_lost_disk(&mut self, host: usize) {
-        self.data.remove(&host);
+    pub(super) fn on_lost_volume(&mut self, volume: u64) {
+        self.data.remove(&volume);
     }
 
     pub(super) fn next_command(&mut self) -> u64 {
@@ -82,10 +119,17 @@ impl History {
         self.last_command
     }
 
-    pub(super) fn on_acknowledged(&mut self, cluster: ClusterId, command: u64, first_number: u64) {
+    /// `true_date` is that of a right clock.
+    pub(super) fn on_acknowledged(
+        &mut self,
+        cluster: ClusterId,
+        command: u64,
+        Receipt { first_number, date }: Receipt,
+        true_date: Duration,
+    ) {
         let history = self.clusters.entry(cluster).or_default();
         history.commands.insert(command);
-        if (0..self.listed).any(|host| !history.hosts.contains(&host)) {
+        if history.hosts.len() < self.listed {
             self.fail(format!("cluster {cluster} serves before all listed hosts have joined"));
         }
         if let Some((last, last_number)) = self.serving.replace((cluster, first_number))
@@ -94,6 +138,13 @@ impl History {
         {
             self.fail(format!("cluster {cluster} serves after {last}, and has no higher numbers"));
         }
+        let latest = true_date + DATE_TOLERANCE;
+        if Duration::from_micros(first_number) > latest || date.is_none_or(|date| date > latest) {
+            self.fail(format!(
+                "one wrong clock has decided: at {true_date:?}, cluster {cluster} has the date \
+                 {date:?} and the first number {first_number}"
+            ));
+        }
     }
 
     /// `expected` was acknowledged before the read that has returned `found`.
@@ -101,6 +152,9 @@ impl History {
         let distinct: BTreeSet<_> = found.iter().copied().collect();
         if distinct.len() < found.len() {
             self.fail("a command has run twice".to_owned());
+        }
+        if distinct.contains(&FAILING_COMMAND) {
+            self.fail("half of the failing command is in the state".to_owned());
         }
         if let Some(lost) = expected.difference(&distinct).next() {
             self.fail(format!("the acknowledged command {lost} is lost"));

@@ -1,309 +1,165 @@
-//! A host of a formation: its folder, its disk, and the process that runs its node.
+//! A host of a formation: its clock, its volume, and the process that runs its node.
 
-use std::cell::{Cell, RefCell};
-use std::error::Error;
-use std::path::{Path, PathBuf};
+use std::cell::Cell;
+use std::fs;
+use std::path::PathBuf;
 use std::rc::Rc;
-use std::sync::Arc;
 use std::time::Duration;
-use std::{fs, io};
 
-use parking_lot::Mutex;
-use paxos_actors::clock::{Clock, RuntimeClock};
-use paxos_actors::internal::{Formation, FormationPlan, start_formation_duties};
-use paxos_actors::log::{DataIdentity, MemoryDisk};
-use paxos_actors::{
-    Environment, Node, NodeConfig, NodeHandle, NodeSettings, NodeStep, PeerConfig, Writes,
-};
-use paxos_core::{ClusterId, NodeId, Random};
-use paxos_machines::{Host, Switch, Trace, address_of, describe_step, node_address};
-use paxos_net::authority::KeyKind;
-use paxos_net::identity::ANY_CLUSTER;
-use paxos_net::internal::derive_authority;
-use paxos_net::pki::ClusterSecret;
-use paxos_net::wire::PeerList;
-use paxos_net::{Credentials, Entropy, Identity, Network};
-use serde::Deserialize;
-use tempfile::TempDir;
-use tokio::task::{JoinHandle, spawn_local};
-use tokio::time::sleep;
+use paxos_core::{NodeId, Random};
+use paxos_machines::{address_of, node_address};
 
-use super::history::{History, Numbers};
-
-const SECRET: &str = "9f2c41d07be85a3396c1f4e20d7a68b5c3e19047fa2b8d6e5104cb79a3f8e2d6";
-
-/// These signatures have a constant length. The trace hash covers the sizes of datagrams.
-const KEYS: KeyKind = KeyKind::Ed25519;
-
-const SYNC_MAX: Duration = Duration::from_millis(5);
-
-/// The pause between two commands of the application beside a node.
-const COMMAND_INTERVAL: Duration = Duration::from_millis(300);
-
-/// What all hosts of a run share.
-pub(super) struct Surroundings {
-    pub(super) switch: Switch,
-    pub(super) trace: Trace,
-    /// `None`: the default.
-    pub(super) window: Option<u64>,
-    pub(super) history: RefCell<History>,
-}
+use super::process::{Process, ProcessPlan, cluster_in};
+use super::site::{RIGHT_CLOCK, Site};
 
 pub(super) struct PeerHost {
     index: usize,
-    peers: PeerList,
-    surroundings: Rc<Surroundings>,
-    folder: TempDir,
-    /// The copy of the data directory on which the node runs. `None` until its first run.
-    disk: Option<MemoryDisk>,
-    running: Option<(Rc<Process>, JoinHandle<()>)>,
-}
-
-/// One run of the program of a host.
-struct Process {
-    index: usize,
-    surroundings: Rc<Surroundings>,
-    folder: PathBuf,
-    host: Host,
-    disk: RefCell<Option<Arc<Mutex<MemoryDisk>>>>,
-    node: RefCell<Option<NodeHandle>>,
-    /// Why it waits for a data directory.
-    reason: Arc<Mutex<Option<String>>>,
-    has_acknowledged: Cell<bool>,
-}
-
-#[derive(Deserialize)]
-struct IdentityFile {
-    identity: DataIdentity,
+    /// The index of the host whose entry this one takes for its own.
+    entry_of: usize,
+    site: Rc<Site>,
+    /// How far the clock of its next process is ahead of the runtime.
+    pub(super) clock: Duration,
+    /// The number of the volume at its folder. An empty mount point has one too.
+    volume: Rc<Cell<u64>>,
+    /// Its own volume, while that is not mounted.
+    unmounted: Option<u64>,
+    pub(super) process: Option<Process>,
 }
 
 impl PeerHost {
-    pub(super) fn new(index: usize, peers: PeerList, surroundings: Rc<Surroundings>) -> Self {
-        PeerHost { index, peers, surroundings, folder: new_folder(), disk: None, running: None }
+    pub(super) fn new(index: usize, entry_of: usize, site: Rc<Site>) -> Self {
+        let volume = Rc::new(Cell::new(site.next_volume()));
+        let clock = RIGHT_CLOCK;
+        let host =
+            PeerHost { index, entry_of, site, clock, volume, unmounted: None, process: None };
+        fs::create_dir(host.folder()).expect("the temporary folder is writable");
+        host
     }
 
     pub(super) fn address(&self) -> String {
-        node_address(NodeId(self.index as u64 + 1))
+        node_address(NodeId(self.entry_of as u64 + 1))
     }
 
     /// Does nothing if the process runs.
     pub(super) fn start(&mut self, seed: u64) {
-        if self.running.is_some() {
+        if self.process.is_some() {
             return;
         }
         self.note("starts");
-        let process = Rc::new(Process {
+        let plan = ProcessPlan {
             index: self.index,
-            surroundings: self.surroundings.clone(),
-            folder: self.folder.path().to_owned(),
-            host: self.surroundings.switch.host(address_of(NodeId(self.index as u64 + 1))),
-            disk: self.disk.take().map(MemoryDisk::shared).into(),
-            node: RefCell::default(),
-            reason: Arc::default(),
-            has_acknowledged: Cell::new(false),
-        });
-        let mut config = PeerConfig::new(self.peers.clone(), secret(), self.folder.path());
-        config.address = Some(self.address());
-        config.preset.log.segment_bytes = 64 << 10;
-        config.preset.window = self.surroundings.window;
-        let own = process.clone();
-        let task = spawn_local(async move {
-            if let Err(error) = own.run(config, Random::new(seed)).await {
-                own.surroundings
-                    .history
-                    .borrow_mut()
-                    .fail(format!("host {} exits: {error}", own.index));
-            }
-        });
-        self.running = Some((process, task));
+            ip: address_of(NodeId(self.index as u64 + 1)),
+            entry: self.address(),
+            folder: self.folder(),
+            clock: self.site.clock(self.clock),
+            volume: self.volume.clone(),
+        };
+        self.process = Some(Process::start(self.site.clone(), plan, seed));
     }
 
     /// Ends the process at once. With `power_cut`, the disk loses some of its unsynced data.
-    pub(super) fn end_process(&mut self, power_cut: Option<&mut Random>) {
-        let Some((process, task)) = self.running.take() else { return };
-        self.note("is killed");
-        task.abort();
-        process.host.disconnect();
-        process.node.take().inspect(NodeHandle::abort);
-        // The actors that still run write to the old disk, which is never read again.
-        self.disk = process.disk.take().map(|disk| disk.lock().clone());
-        if let Some((disk, random)) = self.disk.as_mut().zip(power_cut) {
-            disk.crash(|bound| random.below(bound));
+    pub(super) async fn kill(&mut self, power_cut: Option<&mut Random>) {
+        if let Some(process) = self.process.take() {
+            self.note("is killed");
+            process.kill(power_cut).await;
         }
-        if let Some(cluster) = cluster_in(self.folder.path()) {
-            self.surroundings.history.borrow_mut().on_data(self.index, cluster);
-        }
+        self.note_data();
+    }
+
+    /// Whether the mounted volume has a data directory.
+    pub(super) fn has_data(&self) -> bool {
+        cluster_in(&self.folder().join("data")).is_some()
+    }
+
+    pub(super) fn is_mounted(&self) -> bool {
+        self.unmounted.is_none()
     }
 
     /// Ends the process, and empties its folder. Returns whether that had a data directory.
-    pub(super) fn lose_disk(&mut self) -> bool {
-        self.end_process(None);
+    pub(super) async fn lose_disk(&mut self) -> bool {
+        self.kill(None).await;
         self.note("loses its disk");
-        let had_data = cluster_in(self.folder.path()).is_some();
-        self.folder = new_folder();
-        self.disk = None;
-        self.surroundings.history.borrow_mut().on_lost_disk(self.index);
+        let had_data = self.discard_volume();
+        self.volume.set(self.site.next_volume());
+        fs::create_dir(self.folder()).expect("the temporary folder is writable");
         had_data
     }
 
+    /// Reboots without the volume. The folder is then an empty mount point, or is missing.
+    pub(super) async fn unmount(&mut self, has_mount_point: bool) {
+        self.kill(None).await;
+        self.note("lacks its volume");
+        self.unmounted = Some(self.take_volume());
+        self.volume.set(self.site.next_volume());
+        if has_mount_point {
+            fs::create_dir(self.folder()).expect("the temporary folder is writable");
+        }
+    }
+
+    /// Mounts the volume over the folder. Returns whether that hides a data directory. A node that
+    /// has run on it notices the change and exits, but a waiting one continues.
+    pub(super) async fn mount(&mut self) -> bool {
+        let Some(volume) = self.unmounted.take() else { return false };
+        if self.has_data() {
+            self.kill(None).await;
+        }
+        self.note("gets its volume");
+        let had_data = self.discard_volume();
+        self.put_volume(volume);
+        had_data
+    }
+
+    /// Ends both processes, and gives each host the volume of the other.
+    pub(super) async fn exchange_volumes(&mut self, other: &mut PeerHost) {
+        self.kill(None).await;
+        other.kill(None).await;
+        self.note("exchanges its volume");
+        let own = self.take_volume();
+        self.put_volume(other.take_volume());
+        other.put_volume(own);
+    }
+
     pub(super) fn reason(&self) -> Option<String> {
-        self.running.as_ref()?.0.reason.lock().clone()
+        self.process.as_ref()?.reason()
     }
 
-    pub(super) fn intends_to_vote(&self) -> bool {
-        self.folder.path().join("promotion.json").exists()
+    /// Tells the history of a data directory, on which the node may not have run yet.
+    pub(super) fn note_data(&self) {
+        if let Some(cluster) = cluster_in(&self.folder().join("data")) {
+            self.site.history.borrow_mut().on_data(self.index, self.volume.get(), cluster);
+        }
     }
 
-    /// Whether a command at this host has succeeded in this run of its process.
-    pub(super) fn has_acknowledged(&self) -> bool {
-        self.running.as_ref().is_some_and(|(process, _)| process.has_acknowledged.get())
+    fn take_volume(&self) -> u64 {
+        let volume = self.volume.get();
+        fs::rename(self.folder(), self.place_of(volume)).expect("the volume is mounted");
+        volume
     }
 
-    pub(super) fn forget_acknowledgements(&self) {
-        self.running.as_ref().inspect(|(process, _)| process.has_acknowledged.set(false));
+    fn put_volume(&self, volume: u64) {
+        fs::rename(self.place_of(volume), self.folder()).expect("the volume is not mounted");
+        self.volume.set(volume);
+    }
+
+    /// The files stay, so that no later directory gets the inode of an earlier one.
+    fn discard_volume(&self) -> bool {
+        let had_data = self.has_data();
+        self.site.history.borrow_mut().on_lost_volume(self.volume.get());
+        if self.folder().exists() {
+            self.take_volume();
+        }
+        had_data
+    }
+
+    fn folder(&self) -> PathBuf {
+        self.site.home.path().join(format!("host-{}", self.index))
+    }
+
+    fn place_of(&self, volume: u64) -> PathBuf {
+        self.site.home.path().join(format!("volume-{volume}"))
     }
 
     fn note(&self, event: &'static str) {
-        self.surroundings
-            .trace
-            .action(&format!("host {}", self.index), &event, || format!("-- {event}"));
+        self.site.trace.action(&format!("host {}", self.index), &event, || format!("-- {event}"));
     }
-}
-
-impl Process {
-    async fn run(&self, config: PeerConfig, mut random: Random) -> Result<(), Box<dyn Error>> {
-        let address = config.address.clone();
-        let plan = FormationPlan::new::<Numbers>(config, KEYS)?;
-        let data = self.folder.join("data");
-        let mut formation = Formation::open(plan.clone(), self.folder.clone(), data.clone())?;
-        let clock = Clock::Runtime(RuntimeClock::new(self.surroundings.trace.since(), 1000));
-        formation.clock = clock.clone();
-        let (file, node) = plan.provisional_file(address.as_deref());
-        let mut config = NodeConfig::new(file, node, self.folder.clone());
-        config.network = Network {
-            sockets: Arc::new(self.host.clone()),
-            entropy: Entropy::seeded(random.draw()),
-        };
-        let name = format!("host {}", self.index);
-        let reason = self.reason.clone();
-        let trace = self.surroundings.trace.clone();
-        let on_wait = move |why: &str| {
-            if reason.lock().replace(why.to_owned()).as_deref() != Some(why) {
-                trace.event(&name, &"waits", || format!("waits: {why}"));
-            }
-            Ok(())
-        };
-        let config = formation.run(config, Box::new(on_wait)).await?;
-        self.reason.lock().take();
-        let cluster = config.cluster.cluster;
-        self.surroundings.history.borrow_mut().on_data(self.index, cluster);
-        let disk = match self.disk.take() {
-            Some(disk) => disk,
-            None => copy_into_memory(&data)?.shared(),
-        };
-        self.disk.replace(Some(disk.clone()));
-        loop {
-            let environment = self.environment(&config, &disk, &clock, random.draw())?;
-            let node = Node::<Numbers>::start_on_with(
-                environment,
-                config.clone(),
-                NodeSettings::default(),
-            )?;
-            start_formation_duties(&node, plan.clone());
-            let node = node.into_handle();
-            self.node.replace(Some(node.clone()));
-            let failure = tokio::select! {
-                biased;
-                failure = node.failed() => failure,
-                error = self.send_commands(&node, cluster) => return Err(error),
-            };
-            if !failure.needs_restart() {
-                return Err(failure.into());
-            }
-            node.stop().await;
-        }
-    }
-
-    fn environment(
-        &self,
-        config: &NodeConfig,
-        disk: &Arc<Mutex<MemoryDisk>>,
-        clock: &Clock,
-        seed: u64,
-    ) -> Result<Environment, Box<dyn Error>> {
-        let mut random = Random::new(seed);
-        let name = format!("host {}", self.index);
-        let trace = self.surroundings.trace.clone();
-        let observer = move |step: &NodeStep<'_>| trace.event(&name, step, || describe_step(step));
-        Ok(Environment {
-            credentials: Credentials::load(&self.folder)?,
-            disk: Box::new(disk.clone()),
-            snapshots: Box::new(disk.clone()),
-            lock: None,
-            writes: Writes::Delayed(Box::new(move || random.duration_below(SYNC_MAX))),
-            clock: clock.clone(),
-            network: config.network.clone(),
-            election: Box::new(|election| Box::new(election)),
-            observer: Some(Arc::new(observer)),
-        })
-    }
-
-    /// Ends only with an error.
-    async fn send_commands(&self, node: &NodeHandle, cluster: ClusterId) -> Box<dyn Error> {
-        let client = match node.client().typed::<Numbers>() {
-            Ok(client) => client,
-            Err(error) => return error.into(),
-        };
-        let history = &self.surroundings.history;
-        loop {
-            let command = history.borrow_mut().next_command();
-            if let Ok(first_number) = client.execute(&command).await {
-                history.borrow_mut().on_acknowledged(cluster, command, first_number);
-                self.has_acknowledged.set(true);
-            }
-            sleep(COMMAND_INTERVAL).await;
-        }
-    }
-}
-
-pub(super) fn admin_credentials() -> Credentials {
-    let admin = Identity::admin(ANY_CLUSTER, "admin").expect("the name is plain");
-    let issued =
-        derive_authority(&secret(), KEYS).and_then(|authority| authority.credentials(&admin));
-    issued.expect("the system has randomness")
-}
-
-fn secret() -> ClusterSecret {
-    SECRET.parse().expect("it is a secret")
-}
-
-fn new_folder() -> TempDir {
-    tempfile::tempdir().expect("the system has a temporary folder")
-}
-
-/// The cluster of the data directory in a folder.
-fn cluster_in(folder: &Path) -> Option<ClusterId> {
-    let text = fs::read(folder.join("data/identity.json")).ok()?;
-    serde_json::from_slice(&text).ok().map(|file: IdentityFile| file.identity.cluster)
-}
-
-/// The log and the snapshots share one disk in memory.
-fn copy_into_memory(data: &Path) -> io::Result<MemoryDisk> {
-    let mut paths = Vec::new();
-    for folder in
-        [data.to_owned(), data.join("snapshots")].into_iter().filter(|folder| folder.exists())
-    {
-        for entry in fs::read_dir(folder)? {
-            paths.push(entry?.path());
-        }
-    }
-    paths.retain(|path| {
-        path.extension().is_some_and(|kind| kind == "json" || kind == "seg" || kind == "snap")
-    });
-    paths.sort();
-    let mut disk = MemoryDisk::new();
-    for path in paths {
-        disk.overwrite(&path.file_name().unwrap_or_default().to_string_lossy(), fs::read(&path)?);
-    }
-    Ok(disk)
 }

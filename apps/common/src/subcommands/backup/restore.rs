@@ -10,6 +10,7 @@ use paxos_actors::internal::claim_folder;
 use paxos_actors::{ClusterFile, InitOptions, Preset};
 use paxos_core::{ClusterId, NodeId, StateMachine};
 use paxos_net::client::{Client, ClientConfig, ClientError};
+use paxos_net::pki::Variables;
 use paxos_net::{Authority, Credentials, Identity};
 use serde::Serialize;
 
@@ -23,6 +24,7 @@ use crate::cli::app::block_on;
 use crate::cli::exit::{Exit, Fault};
 use crate::cli::output::Output;
 use crate::cli::progress::Progress;
+use crate::subcommands::founding::{self, FoundingOptions};
 use crate::subcommands::init::{CreatedFiles, LeaseOption};
 use crate::subcommands::quorums::{QuorumOptions, tolerance};
 
@@ -47,26 +49,31 @@ pub struct RestoreCommand {
     #[arg(long, value_name = "N", conflicts_with = "until")]
     schema_version: Option<u32>,
 
-    /// Addresses of the new nodes, numbered from 1 in this order
-    #[arg(long, value_name = "HOST:PORT,..", value_delimiter = ',', required = true)]
+    /// Create files for these nodes, numbered from 1 in this order [default: found the cluster on
+    /// the hosts of PAXOS_PEERS]
+    #[arg(long, value_name = "HOST:PORT,..", value_delimiter = ',')]
     #[arg(value_parser = ClusterFile::check_address)]
     nodes: Vec<String>,
 
-    /// The folder for the files of the new cluster
-    #[arg(long, value_name = "DIR", default_value = ".")]
-    dir: PathBuf,
+    /// The folder for the files of the new cluster [default: .]. Without --nodes, that for
+    /// temporary files [default: $TMPDIR]
+    #[arg(long, value_name = "DIR")]
+    dir: Option<PathBuf>,
 
     #[command(flatten)]
     lease: LeaseOption,
 
     #[command(flatten)]
     quorums: QuorumOptions,
+
+    #[command(flatten)]
+    founding: FoundingOptions,
 }
 
 #[derive(Serialize)]
-struct RestoredCluster {
+struct RestoredCluster<C> {
     #[serde(flatten)]
-    created: CreatedFiles,
+    created: C,
     #[serde(flatten)]
     origin: StateOrigin,
 }
@@ -85,8 +92,8 @@ enum StateOrigin {
 }
 
 impl RestoreCommand {
-    /// Creates the files of a new cluster that starts with the state of the backup and the default
-    /// settings of its service.
+    /// Founds a cluster with the state of the backup on the waiting hosts. With `--nodes`, it creates
+    /// the files of one, with the default settings of its service.
     ///
     /// # Errors
     /// If the backup is damaged, if a process answers at one of the addresses, or if the folder
@@ -101,9 +108,13 @@ impl RestoreCommand {
         conversion: Option<&StateConversion>,
         output: &Output,
     ) -> anyhow::Result<Exit> {
+        if self.nodes.is_empty() {
+            return self.restore_on_hosts::<S>(conversion, output);
+        }
+        let dir = self.dir.as_deref().unwrap_or(Path::new("."));
         let mut extended = self.quorums.extended()?;
         extended.overrides_lease = self.lease.is_given();
-        let scratch = claim_folder(&self.dir, "restore")?;
+        let scratch = claim_folder(dir, "restore")?;
         let (mut backup, origin) = self.read::<S>(conversion, scratch.path(), output)?;
         block_on(check_addresses_unused(&self.nodes))?;
         let progress = Progress::start(output, "testing the import".to_owned(), None);
@@ -111,8 +122,7 @@ impl RestoreCommand {
         drop(progress);
         let CheckedBackup { content, mut snapshot, manifest } = backup;
         let preset = self.lease.apply(preset);
-        let options =
-            InitOptions { preset, ..InitOptions::new(self.dir.clone(), self.nodes.clone()) };
+        let options = InitOptions { preset, ..InitOptions::new(dir, self.nodes.clone()) };
         let step = format!("checking the state and writing it for {} nodes", self.nodes.len());
         let progress = Progress::start(output, step, None);
         let (cluster, membership) =
@@ -129,23 +139,50 @@ impl RestoreCommand {
         } else if let Some(warning) = LeaseOption::warning(&options.preset) {
             output.message(warning);
         }
-        let state = match &origin {
-            StateOrigin::PlainFile { counts } => plain_file::describe(*counts),
-            StateOrigin::Backup(DatedSlot { slot, date }) => {
-                let date =
-                    date.map_or("without a date".to_owned(), |date| format!("dated {date:.6}"));
-                format!("the state after slot {slot} of cluster {}, {date}", manifest.cluster)
-            }
-        };
-        output.message(format_args!("the new cluster starts with {state}"));
-        if let StateOrigin::PlainFile { counts: Some(PlainFileCounts { tables: 0, .. }) } = origin {
-            output.message(
-                "warning: the source has no table. `sqlite3 FILE .dump` also succeeds if FILE does \
-                 not exist: check its name",
-            );
-        }
-        let created = CreatedFiles::of(&self.dir, &cluster);
+        origin.report(manifest.cluster, output);
+        let created = CreatedFiles::of(dir, &cluster);
         output.result(created.text(), &RestoredCluster { created, origin })?;
+        Ok(Exit::Done)
+    }
+
+    fn restore_on_hosts<S: StateMachine>(
+        &self,
+        conversion: Option<&StateConversion>,
+        output: &Output,
+    ) -> anyhow::Result<Exit> {
+        let access = founding::access(self.lease.is_given() || self.quorums.is_given())?;
+        // Without this check, the command would also restore the mistake that the operator wants to
+        // undo.
+        if self.until.is_none()
+            && let Some(until) = Variables::ENVIRONMENT.text("PAXOS_RESTORE_UNTIL")
+        {
+            let text =
+                format!("PAXOS_RESTORE_UNTIL has no effect: add --until {until}, or unset it");
+            return Err(Fault::new(Exit::Configuration, text).into());
+        }
+        let parent = self.dir.clone().unwrap_or_else(std::env::temp_dir);
+        let scratch = tempfile::Builder::new().prefix("restore-").tempdir_in(&parent);
+        let scratch = scratch.map_err(|error| {
+            let text = format!("no folder for temporary files: {error}. Choose one with --dir");
+            Fault::new(Exit::Disk, text)
+        })?;
+        let (mut backup, origin) = self.read::<S>(conversion, scratch.path(), output)?;
+        let progress = Progress::start(output, "testing the import".to_owned(), None);
+        let untested = trial::import::<S>(&mut backup, &self.backup, scratch.path())?;
+        drop(progress);
+        let CheckedBackup { content, mut snapshot, manifest } = backup;
+        drop(content);
+        // The snapshot stays open, so that an interrupted upload leaves no file.
+        drop(scratch);
+        let file = snapshot.rewound()?;
+        let founded = self.founding.found::<S>(access, output, async |hosts| {
+            hosts.restore(manifest.cluster, file).await
+        })?;
+        if let Some(warning) = untested {
+            output.message(format_args!("warning: {warning}"));
+        }
+        origin.report(manifest.cluster, output);
+        output.result(founded.text(), &RestoredCluster { created: founded, origin })?;
         Ok(Exit::Done)
     }
 
@@ -185,6 +222,27 @@ impl RestoreCommand {
         }?;
         let reached = backup.position();
         Ok((backup, StateOrigin::Backup(reached)))
+    }
+}
+
+impl StateOrigin {
+    /// Says with which state the new cluster starts. `former` has written the backup.
+    fn report(&self, former: ClusterId, output: &Output) {
+        let state = match self {
+            StateOrigin::PlainFile { counts } => plain_file::describe(*counts),
+            StateOrigin::Backup(DatedSlot { slot, date }) => {
+                let date =
+                    date.map_or("without a date".to_owned(), |date| format!("dated {date:.6}"));
+                format!("the state after slot {slot} of cluster {former}, {date}")
+            }
+        };
+        output.message(format_args!("the new cluster starts with {state}"));
+        if let StateOrigin::PlainFile { counts: Some(PlainFileCounts { tables: 0, .. }) } = self {
+            output.message(
+                "warning: the source has no table. `sqlite3 FILE .dump` also succeeds if FILE does \
+                 not exist: check its name",
+            );
+        }
     }
 }
 

@@ -2,10 +2,9 @@
 
 use std::io::Read;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
 use paxos_actors::StartError;
-use paxos_actors::internal::{BackupReader, has_database};
+use paxos_actors::internal::has_database;
 use paxos_actors::log::{LockError, OpenError};
 use paxos_actors::node::StoppedNode;
 use paxos_core::service::replica::service_of_snapshot;
@@ -38,16 +37,6 @@ pub(super) fn read_state<S: StateMachine>(
     output: &Output,
 ) -> anyhow::Result<CheckedBackup> {
     RestoreSource::open(path, scratch, output)?.read::<S>(until, scratch, output)
-}
-
-/// Lets the founder of a cluster read all these sources.
-pub(crate) fn backup_reader<S: StateMachine>(until: Option<LogMoment>) -> BackupReader {
-    Arc::new(move |path, scratch| {
-        let backup = read_state::<S>(path, until, scratch, &Output::default());
-        let CheckedBackup { content, snapshot, .. } =
-            backup.map_err(|error| format!("{error:#}"))?;
-        Ok((content, snapshot))
-    })
 }
 
 impl RestoreSource {

@@ -1,16 +1,20 @@
 //! `serve`: runs a node.
 
+mod restart;
+
 use std::net::SocketAddr;
 use std::slice;
 use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
-use clap::builder::BoolishValueParser;
 use paxos_actors::http::Routes;
-use paxos_actors::internal::{in_supervised_process, with_backup_reader};
-use paxos_actors::{Node, NodeBuilder, NodeConfig, NodeHandle, PeerConfig, Preset, StartError};
+use paxos_actors::internal::{
+    OwnProcess, ProcessRestart, in_own_process, node_of_host, parse_local_address,
+};
+use paxos_actors::{Node, NodeBuilder, NodeHandle, PeerConfig, Preset, StartError};
 use paxos_core::StateMachine;
+use paxos_net::pki::Variables;
 use sd_notify::NotifyState;
 use tokio::sync::SetOnce;
 use tracing::{info, warn};
@@ -19,9 +23,9 @@ use crate::cli::exit::{Exit, Fault};
 use crate::cli::options::{NodeFiles, NodeOptions, parse_seconds};
 use crate::cli::output::announce;
 use crate::cli::signals::{Signals, stdin_closed, survive_hangup};
+use crate::cli::variables;
 use crate::local_cluster::controls;
 use crate::local_cluster::cut_off::CutOff;
-use crate::subcommands::backup::{LogMoment, backup_reader};
 use crate::subcommands::migrate;
 use crate::subcommands::node_setup::{NodeSetup, NodeTasks, prepare_process, stop_in_time};
 
@@ -37,40 +41,42 @@ const START_TIME: Duration = Duration::from_secs(90);
 /// The arguments of `serve`.
 #[derive(Args, Debug)]
 pub struct ServeCommand {
-    /// The number of the node, as in the cluster file. Omit it with PAXOS_PEERS
+    /// The number of the node, as in the cluster file. Omit it with PAXOS_PEERS [env: PAXOS_NODE]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
-    #[arg(env = "PAXOS_NODE")]
     node: Option<u64>,
 
     #[command(flatten)]
     files: NodeFiles,
 
-    /// With PAXOS_RESTORE: the last slot or the date to restore, as for `restore --until`
-    #[arg(long, value_name = "SLOT|DATE", env = "PAXOS_RESTORE_UNTIL")]
-    restore_until: Option<LogMoment>,
+    /// Restores nothing: an empty host names the command `restore --until` instead
+    #[arg(long, value_name = "SLOT|DATE")]
+    restore_until: Option<String>,
 
-    /// Listen on this address instead of the node's address in the cluster file
-    #[arg(long, value_name = "IP:PORT", value_parser = parse_local_address, env = "PAXOS_BIND")]
+    /// Listen on this address instead of the node's own one [env: PAXOS_BIND]
+    #[arg(long, value_name = "IP:PORT", value_parser = parse_local_address)]
     bind: Option<SocketAddr>,
 
-    /// Serve HTTP on this address [default: as in the cluster file]
-    #[arg(long, value_name = "IP:PORT", value_parser = parse_local_address, env = "PAXOS_HTTP")]
+    /// Serve HTTP on this address [env: PAXOS_HTTP] [default: as in the cluster file]
+    #[arg(long, value_name = "IP:PORT", value_parser = parse_local_address)]
     http: Option<SocketAddr>,
 
     /// Wait this long for the node's name to resolve, and for the host to have its addresses
     #[arg(long, value_name = "DURATION", value_parser = parse_seconds, default_value = "120s")]
     address_timeout: Duration,
 
-    /// If the data directory is missing, empty or damaged, return to the cluster without it
-    #[arg(long, value_parser = BoolishValueParser::new(), env = "PAXOS_REJOIN")]
+    /// If the data directory is empty or damaged, return to the cluster without it [env:
+    /// PAXOS_REJOIN] [default with PAXOS_PEERS]
+    #[arg(long)]
     rejoin: bool,
 
-    /// Agree to no drop: a command that fails on every replica then needs a corrected program
-    #[arg(long, value_parser = BoolishValueParser::new(), env = "PAXOS_NEVER_DROP")]
+    /// Agree to no drop: a command that fails on every replica then needs a corrected program [env:
+    /// PAXOS_NEVER_DROP]
+    #[arg(long)]
     never_drop: bool,
 
-    /// After a panic of the service or an error of its database, restart the node in this process
-    #[arg(long, value_parser = BoolishValueParser::new(), env = "PAXOS_RESTART_AFTER_PANICS")]
+    /// After a panic of the service or an error of its database, start this program again under the
+    /// same process id [env: PAXOS_RESTART_AFTER_PANICS] [default with PAXOS_PEERS]
+    #[arg(long)]
     restart_after_panics: bool,
 
     /// Stop when stdin is closed, so that the node stops if its parent process dies.
@@ -99,13 +105,16 @@ impl ServeCommand {
         preset: Preset,
         setup: &NodeSetup<S>,
     ) -> anyhow::Result<Exit> {
+        let inherited = restart::inherit()?;
         prepare_process::<S>();
-        let options = self.node.map(|node| self.files.of_node(node));
+        let number = if self.node.is_some() { self.node } else { variables::node()? };
+        let options = number.map(|node| self.files.of_node(node));
         let cut_off = CutOff::default();
         let node = match &options {
-            Some(options) => setup.node(self.config_of_file(options, &cut_off)?),
-            None => setup.complete(self.node_of_peers(preset)?),
+            Some(options) => self.node_of_file(options, &cut_off)?,
+            None => self.node_of_peers(preset)?,
         };
+        let node = self.with_flags(setup.complete(node));
         let runtime = actix_rt::System::new();
         let mut signals = runtime.block_on(async {
             if self.demo {
@@ -114,12 +123,10 @@ impl ServeCommand {
             survive_hangup()?;
             Signals::catch()
         })?;
+        let restart = restart::prepare(inherited)?;
         let started = runtime.block_on(async {
-            let node = self.files.with_data_dir(node);
-            let node = if self.never_drop { node.never_drop() } else { node };
-            let node = if self.restart_after_panics { node.restart_after_panics() } else { node };
             match self.wait_for_addresses(node, &mut signals).await? {
-                Some(node) => self.spawn(node, &mut signals).await,
+                Some(node) => self.spawn(node, options.is_none(), restart, &mut signals).await,
                 None => Ok(None),
             }
         });
@@ -131,23 +138,20 @@ impl ServeCommand {
         }
     }
 
-    fn config_of_file(
+    fn node_of_file<S: StateMachine>(
         &self,
         options: &NodeOptions,
         cut_off: &CutOff,
-    ) -> Result<NodeConfig, StartError> {
+    ) -> Result<NodeBuilder<S>, StartError> {
         if self.files.uses_peers() {
             warn!(target: LOG_TARGET, "PAXOS_PEERS has no effect beside --node or PAXOS_NODE");
         }
         let mut config = options.config()?;
-        config.bind = self.bind;
-        config.http = self.http.or(config.http);
         if self.demo {
-            config.routes.push(controls::ROUTES);
             config.network.sockets = Arc::new(cut_off.clone());
             controls::POLICY.set(config.cluster.election.policy).ok();
         }
-        Ok(config)
+        node_of_host(config, options.cluster_path(), Variables::ENVIRONMENT)
     }
 
     fn node_of_peers<S: StateMachine>(&self, preset: Preset) -> anyhow::Result<NodeBuilder<S>> {
@@ -158,14 +162,32 @@ impl ServeCommand {
         }
         let mut config = PeerConfig::from_env().map_err(StartError::from)?;
         config.preset = preset;
-        if self.restore_until.is_some() {
-            // It may come from the option. The reader below applies it.
-            config.restore_until.get_or_insert_default();
+        config.restore_until = self.restore_until.clone().or(config.restore_until);
+        Ok(Node::from_peers(config))
+    }
+
+    /// Flags take precedence over the variables, and over the options of the program.
+    fn with_flags<S: StateMachine>(&self, node: NodeBuilder<S>) -> NodeBuilder<S> {
+        let mut node = self.files.with_data_dir(node);
+        if let Some(address) = self.bind {
+            node = node.bind(address);
         }
-        let node =
-            with_backup_reader(Node::from_peers(config), backup_reader::<S>(self.restore_until));
-        let node = self.bind.into_iter().fold(node, NodeBuilder::bind);
-        Ok(self.http.into_iter().fold(node, NodeBuilder::http))
+        if let Some(address) = self.http {
+            node = node.http(address);
+        }
+        if self.rejoin {
+            node = node.rejoin();
+        }
+        if self.never_drop {
+            node = node.never_drop();
+        }
+        if self.restart_after_panics {
+            node = node.restart_after_panics();
+        }
+        if self.demo {
+            node = node.routes(controls::ROUTES);
+        }
+        node
     }
 
     /// Returns `None` if the process has to stop meanwhile.
@@ -204,12 +226,12 @@ impl ServeCommand {
     async fn spawn<S: StateMachine>(
         &self,
         node: NodeBuilder<S>,
+        has_peers: bool,
+        restart: ProcessRestart,
         signals: &mut Signals,
     ) -> Result<Option<NodeHandle>, StartError> {
         let waiting = Arc::new(SetOnce::new());
         let reported = waiting.clone();
-        let node = if self.rejoin { node.rejoin() } else { node };
-        let has_peers = self.node.is_none();
         let node = node.on_rejoin_wait(move |reason| {
             reported.set(()).ok();
             if has_peers {
@@ -223,10 +245,11 @@ impl ServeCommand {
             ]);
         });
         let reported = waiting.clone();
-        let node = in_supervised_process(node, self.files.cluster_path(), move |reason| {
+        let on_service_wait = Arc::new(move |reason: &str| {
             reported.set(()).ok();
             notify_systemd(&[NotifyState::Status(reason)]);
         });
+        let node = in_own_process(node, OwnProcess { on_service_wait, restart });
         let stopped = async {
             waiting.wait().await;
             tokio::select! {
@@ -299,14 +322,6 @@ fn ready(graph: &str, node: u64, address: SocketAddr) -> String {
     format!("{graph}{separator}node {node} ready {address}\n")
 }
 
-/// An address to listen on. `localhost` is 127.0.0.1, which every client of this host tries.
-fn parse_local_address(text: &str) -> Result<SocketAddr, String> {
-    let text = text.trim().to_ascii_lowercase();
-    let numeric = text.strip_prefix("localhost:").map(|port| format!("127.0.0.1:{port}"));
-    let address = numeric.unwrap_or(text).parse();
-    address.map_err(|_| "write IP:PORT or localhost:PORT, such as 0.0.0.0:8401".to_owned())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -316,11 +331,5 @@ mod tests {
         let address = ([127, 0, 0, 1], 7401).into();
         assert_eq!(ready("a -> b\n", 1, address), "a -> b\nnode 1 ready 127.0.0.1:7401\n");
         assert_eq!(ready("", 2, address), "node 2 ready 127.0.0.1:7401\n");
-    }
-
-    #[test]
-    fn localhost_is_the_only_name_of_a_local_address() {
-        assert_eq!(parse_local_address("LocalHost:8401"), Ok(([127, 0, 0, 1], 8401).into()));
-        assert!(parse_local_address("[::]:1").is_ok() && parse_local_address("db1:1").is_err());
     }
 }
