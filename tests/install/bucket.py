@@ -68,8 +68,9 @@ class Bucket:
         return int(self.with_rclone(f"""rm -rf from-bucket single; HISTORY={history}
             {{ {FETCH} }} &>/dev/null
             export PAXOS_PEERS=127.0.0.1:7500; mkdir single
-            PAXOS_RESTORE=from-bucket PAXOS_DIR=single counter serve &>/dev/null &
+            PAXOS_DIR=single counter serve &>/dev/null &
             trap "kill $!; wait" EXIT
+            counter restore from-bucket &>/dev/null
             counter get marks --timeout 60"""))
 
     def mark(self):

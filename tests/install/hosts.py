@@ -14,6 +14,7 @@ from nodes import Failed, require_command, skip, until
 USER = "operator1"
 HOME = f"/srv/{USER}"
 PATH = "/usr/local/bin:/usr/bin:/bin:/usr/sbin:/sbin"
+RELEASES = {"0.4.0": "0b0c33af", "0.5.0": "96905ed9"}
 # The hierarchies in which systemd tracks its processes.
 CGROUPS = [path for path in map(Path, ("/sys/fs/cgroup", "/sys/fs/cgroup/systemd",
                                        "/sys/fs/cgroup/unified"))
@@ -30,9 +31,9 @@ def blocks(page):
     return re.findall(r"^```sh\n(.*?)^```", text, re.M | re.S)
 
 
-def released(path):
-    """The text of a file in release 0.4.0."""
-    line = ["git", "-C", Path(__file__).parent, "show", f"0b0c33af:{path}"]
+def released(path: str, release: str = "0.4.0") -> str:
+    """The text of a file in a release."""
+    line = ["git", "-C", Path(__file__).parent, "show", f"{RELEASES[release]}:{path}"]
     return subprocess.run(line, capture_output=True, text=True, check=True).stdout
 
 
