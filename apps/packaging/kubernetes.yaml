@@ -1,5 +1,8 @@
 # Three nodes of the counter, for Kubernetes 1.31 or later.
 # docs/operate/kubernetes.md creates the secret.
+#
+# The pods wait until you run `kubectl exec counter-1 -- counter init` once. No Job or hook may run
+# that command: an `apply` could repeat it, and found an empty cluster if the volumes are lost.
 apiVersion: v1
 kind: Service
 metadata:
@@ -38,7 +41,7 @@ spec:
   serviceName: counter
   replicas: 3
   ordinals: {start: 1}
-  # No pod is ready before a quorum runs.
+  # `init` needs all pods, and none is ready before a quorum runs.
   podManagementPolicy: Parallel
   # A restarted node serves at once, but gives no vote for one lease, which is at most 10 s.
   minReadySeconds: 10
@@ -71,7 +74,7 @@ spec:
           image: paxos-counter
           args: [serve, --output, json]
           env:
-            # It has one entry for each of the replicas.
+            # `init` founds the cluster on these pods. Those of `members add` need no entry.
             - name: PAXOS_PEERS
               value: counter-1.counter:7400,counter-2.counter:7400,counter-3.counter:7400
             - name: POD
@@ -123,7 +126,7 @@ spec:
             secretName: counter
             defaultMode: 288 # 0440
             items: [{key: secret, path: secret}]
-        # `backup -` keeps a large state here until it is checked.
+        # `backup -` and `restore -` keep a large state here until it is checked.
         - name: tmp
           emptyDir: {}
   volumeClaimTemplates:

@@ -16,8 +16,8 @@ from sandbox import shell
 
 PAGE = Path(__file__).resolve().parents[2] / "docs/operate/kubernetes.md"
 BLOCKS = re.findall(r"^```sh\n(.*?)^```", PAGE.read_text(), re.M | re.S)
-(START, PIN, NEW_CLIENT, ADMINISTER, SET_PRIORITY, ROLL_OUT, DRAIN, UNCORDON, REPLACE_VOLUME, GROW,
- START_BACKUP, COPY_BACKUP, STOP, COPY_TO_FIRST, RESTORE) = BLOCKS
+(START, NEW_CLIENT, ADMINISTER, SET_PRIORITY, ROLL_OUT, DRAIN, UNCORDON, REPLACE_VOLUME, GROW,
+ START_BACKUP, COPY_BACKUP, STOP, START_EMPTY, RESTORE) = BLOCKS
 COUNTER = "kubectl exec statefulset/counter -- counter"
 CLIENT = "kubectl exec statefulset/counter -- client"
 LARGE_BYTES = 100_000_000
@@ -32,9 +32,9 @@ def ready_pods():
             and any(it["ready"] for it in pod["status"].get("containerStatuses", []))]
 
 
-def waiting_pods():
+def waiting_pods(reason: str = "") -> list[dict]:
     return [pod for pod in pods()
-            if succeeds(f"kubectl logs {pod['metadata']['name']} | grep 'waiting: '")]
+            if succeeds(f"kubectl logs {pod['metadata']['name']} | grep 'waiting: .*{reason}'")]
 
 
 def leader():
@@ -73,11 +73,10 @@ def start_cluster():
     shell(NEW_CLIENT)
 
 
-def pin():
-    require("PAXOS_CLUSTER_ID" in shell(f"{COUNTER} doctor 2>&1 || true"), "doctor advises no id")
-    shell(PIN)
-    wait_for_health()
-    require("PAXOS_CLUSTER_ID" not in shell(f"{COUNTER} doctor 2>&1 || true"), "a pod has no id")
+def repeat_init() -> None:
+    answer = shell(f"{COUNTER} init 2>&1 || echo exit code $?")
+    require(answer.endswith("exit code 78") and "nothing was changed" in answer, answer)
+    shell(f"{COUNTER} doctor")
 
 
 def administer():
@@ -122,8 +121,10 @@ def evict_the_leader():
 
 
 def grow_to_five():
+    former = {pod["metadata"]["uid"] for pod in pods()}
     shell(GROW)
     wait_for_health(5)
+    require(former < {pod["metadata"]["uid"] for pod in pods()}, "the growth has replaced a pod")
 
 
 def set_a_priority():
@@ -135,11 +136,21 @@ def set_a_priority():
 def restore():
     value = read_counter()
     wait_for_backup("last-copy")
-    shell(STOP + COPY_TO_FIRST + RESTORE, REPLICAS="5")
-    wait_for_health(5)
+    shell(STOP + START_EMPTY + RESTORE)
+    wait_for_health()
     restored = read_counter()
     require(restored == value, f"the restored counter is {restored} instead of {value}")
     return f"a new cluster has all {value} increments"
+
+
+def lose_all_volumes() -> None:
+    shell("""kubectl delete persistentvolumeclaim -l app=counter --wait=false
+             kubectl delete pod -l app=counter""")
+    wait("each pod has found all others empty",
+         lambda: len(waiting_pods("all peers are empty")) == 3)
+    answer = shell(f"{CLIENT} incr ballast 2>&1 || echo exit code $?")
+    require(answer.endswith("exit code 69") and "`restore BACKUP`" in answer, answer)
+    require(not ready_pods(), "a pod without data is ready")
 
 
 def restore_a_large_state():
@@ -150,13 +161,13 @@ def restore_a_large_state():
               {START}""", IMAGE=FAILING)
     wait_for_health()
     shell(f"""for _ in {{1..10}}; do {CLIENT} incr ballast --by 10000 --timeout 5m; done
-              {COUNTER} backup - --timeout 5m > last.tar
-              {START_BACKUP}""", IMAGE=FAILING)
+              {COUNTER} backup - --timeout 5m > last.tar""")
     size = Path("last.tar").stat().st_size
     require(size >= LARGE_BYTES, f"the backup has only {size} bytes")
     last = shell(f"{CLIENT} get ballast")
-    stop = STOP[:STOP.index("kubectl exec")]
-    shell(stop + COPY_TO_FIRST + RESTORE, REPLICAS="3")
+    lose_all_volumes()
+    report("after the loss of all volumes, the pods wait, and a client is told to restore")
+    shell(RESTORE)
     wait_for_health()
     for node in (1, 2, 3):
         found = shell(f"{CLIENT} get ballast --via {node} --read stale")
@@ -185,8 +196,8 @@ def main():
         sys.exit("use tests/kubernetes/run")
     try:
         start_cluster()
-        report("three pods run; the third has waited for a machine of its own")
-        for step in (pin, administer, delete_the_volume_of_the_leader, roll_out_an_image,
+        report("three pods run; `init` has waited until the third had a machine of its own")
+        for step in (repeat_init, administer, delete_the_volume_of_the_leader, roll_out_an_image,
                      evict_the_leader, set_a_priority, grow_to_five):
             report(f"{step.__name__.replace('_', ' ')}: {under_load(step)}")
         report(f"restore: {restore()}")
