@@ -9,7 +9,7 @@ import subprocess
 from contextlib import ExitStack, suppress
 from pathlib import Path
 
-from nodes import Failed, require_command, skip, until
+from nodes import Failed, info, require_command, skip, until
 
 USER = "operator1"
 HOME = f"/srv/{USER}"
@@ -55,6 +55,7 @@ class Hosts(ExitStack):
         hosts = [self.start(number, bridge) for number in range(1, count + 1)]
         for host in hosts:
             host.await_boot()
+            self.push(host.print_journal_after_failure)
         return hosts
 
     def namespace(self, suffix):
@@ -161,6 +162,10 @@ class Host:
         """Copies files into the home of the user, as scp would."""
         run("cp", "-r", *paths, self.home)
         self.as_root(f"chown -R {USER}: {HOME}")
+
+    def print_journal_after_failure(self, failure: type | None, *_: object) -> None:
+        if failure:
+            info(self.as_root("journalctl --no-pager --lines 15 --unit paxos-counter"))
 
     def halt(self):
         if self.init and self.process.poll() is None:
