@@ -32,7 +32,7 @@ function row(lock, queue) {
     element("td", { className: "wide" }, ...names),
     element("td", {}, seconds("held_ms")),
     element("td", {}, seconds("left_ms")),
-    element("td", {}, `${last}`),
+    element("td", { className: "wide" }, `${last}`),
     element("td", { className: "wide" }, ...(places.length ? places : [waiting ? `${waiting}` : ""])),
   ), table);
 }

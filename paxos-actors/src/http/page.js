@@ -303,12 +303,19 @@ function describe({ at_ms, text }) {
   return `${new Date(at_ms).toLocaleTimeString()} ${text}`;
 }
 
+// The slots of a founded or restored cluster begin at the date in microseconds. Their 16 digits
+// do not fit into the table, and only the last ones differ between nodes.
+function shortSlot(slot) {
+  const text = slot.toLocaleString("en");
+  return slot < 1e12 ? text : `…${text.slice(-7)}`;
+}
+
 function showNodes(leader, nodes, suspects) {
   const last = Math.max(...nodes.map((one) => one.chosen ?? 0));
   for (const one of nodes) {
     if (!rows.has(one.node)) rows.set(one.node, addRow(one.node));
     const { cells, slots } = rows.get(one.node);
-    const applied = one.applied === null ? "" : one.applied.toLocaleString("en");
+    const applied = one.applied === null ? "" : shortSlot(one.applied);
     const texts = [
       one.state,
       applied && last > one.applied ? `${applied} (${last - one.applied})` : applied,
