@@ -4,6 +4,8 @@ import json
 import os
 import random
 import re
+import secrets
+import select
 import shutil
 import signal
 import socket
@@ -20,6 +22,9 @@ EXIT_SKIPPED = 75
 NO_ANSWER = 69
 # The time in seconds that a node may take to shut down.
 SHUTDOWN_TIMEOUT = 60
+# The table of each setting that a test can give to a cluster.
+TABLES = {"policy": "election", "heartbeat_interval": "election", "suspect_after": "election",
+          "spread": "election", "segment_bytes": "log", "every_bytes": "snapshots"}
 
 
 class Failed(Exception):
@@ -143,43 +148,81 @@ def main(test):
         shutil.rmtree(folder, ignore_errors=True)
 
 
-class Cluster:
-    """A cluster whose nodes are child processes."""
+def output_of(line: list[str], name: str, timeout: float | None = 180,
+              codes: tuple[int, ...] = (0,)) -> str:
+    """Runs a command, whose exit code must be one of `codes`."""
+    result = subprocess.run(line, capture_output=True, text=True, timeout=timeout, check=False)
+    if result.returncode not in codes:
+        raise Failed(f"{name} exited with {result.returncode}: {result.stderr.strip()}")
+    return result.stdout.strip()
 
-    def __init__(self, binary, folder, nodes=3, http=False, last_is=None, **settings):
-        """With `http`, each node serves HTTP on its address, too. `last_is` is an option of `init` that
-        gives the last node another role, such as --witnesses."""
+
+def life_of(data: Path) -> str | None:
+    """Tells the lives of a node apart, by the random key that each new log gets. `None` if the data
+    directory has no log."""
+    try:
+        return str(json.loads((data / "identity.json").read_text())["key"]["secret"])
+    except FileNotFoundError:
+        return None
+
+
+class Cluster:
+    """A cluster whose nodes are child processes. As in the README, they have a list of peers and a
+    secret, so they rejoin after a loss and restart after a panic. Its clients are admins."""
+
+    # A node that has lost its data does not exit, but waits for its cluster.
+    ready_timeout: float | None = 120
+
+    def __init__(self, binary, folder, nodes=3, http=False, **settings):
+        """With `http`, each node serves HTTP on its address, too."""
+        # A founding numbers the nodes in the order of their addresses.
+        self.arrange(binary, folder, sorted(free_addresses(nodes)), http)
+        self.variables = [f"PAXOS_PEERS={','.join(self.addresses)}",
+                          f"PAXOS_SECRET={secrets.token_hex(32)}"]
+        self.settings = "\n".join(f"{TABLES[name]}.{name} = {json.dumps(value)}"
+                                  for name, value in settings.items())
+        for node_folder in self.node_folders.values():
+            node_folder.mkdir(parents=True)
+
+    def arrange(self, binary: Path | str, folder: Path, addresses: list[str], http: bool) -> None:
+        """Chooses the places of the nodes, and creates nothing."""
         self.binary, self.folder = str(Path(binary).resolve()), folder
-        self.addresses = free_addresses(nodes)
-        self.file = folder / "cluster.toml"
-        self.nodes = range(1, nodes + 1)
+        self.addresses = addresses
+        self.nodes = range(1, len(addresses) + 1)
         self.http = dict(zip(self.nodes, self.addresses)) if http else {}
         self.running = {}
         # A command that runs a node in each of its starts.
         self.wrappers = {}
         self.node_folders = {node: folder / f"node-{node}" for node in self.nodes}
-        voters = self.addresses[:-1] if last_is else self.addresses
-        line = [self.binary, "init", "--nodes", ",".join(voters), "--dir", str(folder)]
-        line += [last_is, self.addresses[-1]] if last_is else []
-        subprocess.run(line, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL, check=True)
-        text = self.file.read_text()
-        for name, value in settings.items():
-            value = f'"{value}"' if isinstance(value, str) else value
-            text, count = re.subn(rf"(?m)^{name} = .*$", f"{name} = {value}", text)
-            if count != 1:
-                raise Failed(f"no setting {name} in the cluster file")
-        self.file.write_text(text)
+        # The life with which each node was first ready.
+        self.lives: dict[int, str | None] = {}
+        # The options that a client command needs to act as an admin.
+        self.as_admin: list[str] = []
 
     def data(self, node):
         """The data directory of a node."""
         return self.node_folders[node] / "data"
 
+    def program(self, *words: str) -> list[str]:
+        """The command line of the program, with the variables that all hosts share."""
+        return ["env", *self.variables, self.binary, *words]
+
+    def on_host(self, node: int, *words: str) -> list[str]:
+        """The command line of a command that uses the folder of a node."""
+        return ["env", *self.variables, f"PAXOS_DIR={self.node_folders[node]}",
+                f"PAXOS_ADDRESS={self.addresses[node - 1]}", f"PAXOS_SETTINGS={self.settings}",
+                self.binary, *words]
+
+    def command(self, *words):
+        """The command line of a client command."""
+        # Without the option, `bench` and `torture` would start their own nodes.
+        return self.program(*words, "--cluster", "peers")
+
     def serve(self, node, wrapper=()):
         """Starts a node without waiting for it. `wrapper` is a command that runs the node, such as
         strace."""
         line = [*self.wrappers.get(node, ()), *wrapper]
-        line += [self.binary, "serve", "--cluster", str(self.file), "--node", str(node)]
-        line += ["--identity", str(self.node_folders[node]), "--until-stdin-closes"]
+        line += self.on_host(node, "serve", "--until-stdin-closes")
         line += ["--http", self.http[node]] if self.http else []
         log = open(self.folder / f"node-{node}.log", "ab")
         # A new process group, so that the wrapper is killed together with the node.
@@ -192,21 +235,57 @@ class Cluster:
 
     def await_ready(self, node):
         """Waits until a node is ready. Returns `False` if it exits instead."""
-        process = self.running[node]
-        for line in process.stdout:
-            if line.startswith(f"node {node} ready".encode()):
-                return True
-        process.wait()
-        return False
+        process, printed = self.running[node], b""
+        while f"node {node} ready".encode() not in printed:
+            if not select.select([process.stdout], [], [], self.ready_timeout)[0]:
+                raise Failed(f"node {node} is not ready after {self.ready_timeout} s; the end of "
+                             f"its log:\n{self.log_tail(node)}")
+            more = os.read(process.stdout.fileno(), 1 << 16)
+            if not more:
+                process.wait()
+                return False
+            printed += more
+        self.require_same_life(node)
+        return True
 
     def start(self, *nodes, wrapper=()):
-        """Starts nodes and waits until they are ready."""
+        """Starts nodes and waits until they are ready. The first start needs all nodes, and founds
+        the cluster."""
         for node in nodes:
             self.serve(node, wrapper)
+        self.found_once()
         for node in nodes:
             if not self.await_ready(node):
                 raise Failed(f"node {node} does not start; the end of its log:\n"
                              f"{self.log_tail(node)}")
+
+    def found_once(self) -> None:
+        if self.lives:
+            return
+        try:
+            output_of(self.program("init"), "init")
+        except Failed as failed:
+            raise Failed("\n".join([*map(self.log_tail, self.running), str(failed)])) from None
+
+    def require_same_life(self, *nodes: int) -> None:
+        """A node that rejoins gets all data from its peers, so no client would notice its loss."""
+        for node in nodes:
+            life = life_of(self.data(node))
+            if not life or self.lives.setdefault(node, life) != life:
+                raise Failed(f"node {node} has lost its data and begun a new life; the end of its "
+                             f"log:\n{self.log_tail(node)}")
+
+    def restarts(self, node: int) -> int:
+        """How often the service of a node has failed without an end of its process."""
+        return self.log(node).count("restarting in ")
+
+    def require_no_recovery(self) -> None:
+        """No node has hidden a fault by a rejoin or by a restart."""
+        self.require_same_life(*self.nodes)
+        for node in self.nodes:
+            if self.restarts(node):
+                raise Failed(f"the service of node {node} has failed: "
+                             f"{re.search('restarting in .*', self.log(node))[0]}")
 
     def kill(self, *nodes):
         """Kills nodes with SIGKILL at the same time, so that none can react to the others."""
@@ -236,22 +315,13 @@ class Cluster:
         """The last log messages of a node."""
         return "\n".join(self.log(node).splitlines()[-12:])
 
-    def command(self, *words):
-        """The command line of a client command."""
-        return [self.binary, *words, "--cluster", str(self.file)]
-
     def disk_stalls(self, *nodes):
         """How often these nodes have reported that their disk stalled."""
         return sum(self.log(node).count("the log cannot write values") for node in nodes)
 
     def run(self, *words, timeout=180, codes=(0,)):
         """Runs a client command and returns its output. Its exit code must be one of `codes`."""
-        line = self.command(*words)
-        result = subprocess.run(line, capture_output=True, text=True, timeout=timeout, check=False)
-        if result.returncode not in codes:
-            raise Failed(f"{' '.join(words)} exited with {result.returncode}: "
-                         f"{result.stderr.strip()}")
-        return result.stdout.strip()
+        return output_of(self.command(*words), " ".join(map(str, words)), timeout, codes)
 
     def run_json(self, *words):
         return json.loads(self.run(*words, "-o", "json"))
@@ -274,8 +344,7 @@ class Cluster:
 
     def verify_log(self, node):
         """Checks the log of a stopped node."""
-        words = ["log", "verify", "--node", str(node), "--identity", str(self.node_folders[node])]
-        text = self.run(*words)
+        text = output_of(self.on_host(node, "log", "verify"), "log verify")
         if not text.endswith("intact"):
             raise Failed(f"the log of node {node} is damaged: {text}")
         return text
@@ -289,6 +358,48 @@ class Cluster:
                 pass
             process.wait()
         self.running.clear()
+
+
+class FileCluster(Cluster):
+    """A cluster from `init --nodes`, for tests that need its files, its authority or other roles. A
+    node ends after a loss of data, and after a panic."""
+
+    # The start with a large state can take minutes.
+    ready_timeout = None
+
+    def __init__(self, binary, folder, nodes=3, http=False, last_is=None, addresses=None,
+                 **settings):
+        """`last_is` is an option of `init` that gives the last node another role, such as
+        --witnesses. `addresses` replace the free ones on loopback."""
+        self.arrange(binary, folder, addresses or free_addresses(nodes), http)
+        self.file = folder / "cluster.toml"
+        self.as_admin = ["--identity", str(folder / "admin")]
+        voters = self.addresses[:-1] if last_is else self.addresses
+        line = self.program("init", "--nodes", ",".join(voters), "--dir", str(folder))
+        line += [last_is, self.addresses[-1]] if last_is else []
+        output_of(line, "init")
+        text = self.file.read_text()
+        for name, value in settings.items():
+            value = f'"{value}"' if isinstance(value, str) else value
+            text, count = re.subn(rf"(?m)^{name} = .*$", f"{name} = {value}", text)
+            if count != 1:
+                raise Failed(f"no setting {name} in the cluster file")
+        self.file.write_text(text)
+
+    def program(self, *words: str) -> list[str]:
+        return [self.binary, *words]
+
+    def on_host(self, node: int, *words: str) -> list[str]:
+        return self.command(*words, "--node", str(node), "--identity", str(self.node_folders[node]))
+
+    def command(self, *words):
+        return self.program(*words, "--cluster", str(self.file))
+
+    def found_once(self) -> None:
+        """`init --nodes` has created the data of all nodes."""
+
+    def require_same_life(self, *nodes: int) -> None:
+        """These nodes do not rejoin."""
 
 
 class Torture:

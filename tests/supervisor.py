@@ -20,7 +20,8 @@ def fail_at(*counters: str) -> None:
 
 
 class Supervisor:
-    """Starts each node that has ended again at once, but only during its own waits."""
+    """Starts each node that has ended again at once, but only during its own waits. After a panic,
+    a node with a list of peers does not end, but restarts by itself."""
 
     def __init__(self, cluster: Cluster, serve: Callable[[int], object] | None = None,
                  timeout: int = 120) -> None:
@@ -28,9 +29,12 @@ class Supervisor:
         self.serve = serve or cluster.serve
         self.timeout = timeout
         self.exit_codes: dict[int, list[int]] = {node: [] for node in cluster.nodes}
+        self.earlier_restarts = {node: cluster.restarts(node) for node in cluster.nodes}
 
     def restarts(self, *nodes: int) -> int:
-        return sum(len(self.exit_codes[node]) for node in nodes)
+        """The restarts of both kinds since this supervisor was created."""
+        own = sum(self.cluster.restarts(node) - self.earlier_restarts[node] for node in nodes)
+        return own + sum(len(self.exit_codes[node]) for node in nodes)
 
     def until(self, description: str, condition: Callable[[], object]) -> None:
         def step() -> object:
@@ -80,6 +84,7 @@ class FailingCall:
 def require_everywhere(cluster: Cluster, expected: dict[str, int]) -> None:
     """These counters have these values in the state of each node."""
     cluster.await_caught_up()
+    cluster.require_same_life(*cluster.nodes)
     for node in cluster.nodes:
         listed = cluster.run_json("list", "--via", str(node), "--timeout", "60s")["counters"]
         values = {counter["name"]: counter["value"] for counter in listed}

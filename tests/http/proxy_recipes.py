@@ -8,7 +8,7 @@ import subprocess
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
-from nodes import Cluster, free_addresses, require_command, until
+from nodes import FileCluster, free_addresses, require_command, until
 from web import call, openssl, serve_https, trusting
 
 REPOSITORY = Path(__file__).resolve().parents[2]
@@ -98,7 +98,7 @@ def site_of(binary, folder, proxy, first_node=None, has_tls=False, prepare=None)
     require_command("openssl", "openssl")
     require_command(proxy, proxy)
     folder.mkdir()
-    site = Site(Cluster(binary, folder, http=True), first_node, has_tls)
+    site = Site(FileCluster(binary, folder, http=True), first_node, has_tls)
     if prepare:
         prepare(site.cluster)
     with open(folder / "proxy.log", "wb") as log:

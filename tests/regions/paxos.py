@@ -2,32 +2,17 @@
 
 import json
 import os
-import subprocess
 from contextlib import ExitStack
 from datetime import datetime
 from pathlib import Path
 
 from network import Hosts, address
-from nodes import Cluster, require
+from nodes import FileCluster, require
 from service import Service, Workload
 
 PORT = 7400
 # The longest name of a counter. Larger commands need padding.
 NAME_BYTES_MAX = 256
-
-
-class HostedCluster(Cluster):
-    """A cluster at the addresses of hosts, instead of free ones on loopback."""
-
-    def __init__(self, binary: Path, folder: Path, nodes: range) -> None:
-        self.wrappers: dict[int, list[str]] = {}
-        self.binary, self.folder, self.nodes = str(binary), folder, nodes
-        self.file = folder / "cluster.toml"
-        self.addresses = [f"{address(node)}:{PORT}" for node in nodes]
-        self.node_folders = {node: folder / f"node-{node}" for node in nodes}
-        self.http, self.running = {}, {}
-        line = [self.binary, "init", "--nodes", ",".join(self.addresses), "--dir", str(folder)]
-        subprocess.run(line, capture_output=True, check=True)
 
 
 class Paxos(Service):
@@ -40,8 +25,9 @@ class Paxos(Service):
 
     def __init__(self, binary: Path, hosts: Hosts, folder: Path, cleanup: ExitStack) -> None:
         super().__init__(hosts, folder, cleanup)
-        self.cluster: Cluster = HostedCluster(binary, folder, hosts.nodes)
-        self.as_admin = ["--identity", str(folder / "admin")]
+        addresses = [f"{address(node)}:{PORT}" for node in hosts.nodes]
+        self.cluster = FileCluster(binary, folder, addresses=addresses)
+        self.as_admin = self.cluster.as_admin
         cleanup.callback(self.cluster.close)
 
     def configure(self, node: int, **settings: str | int) -> None:
