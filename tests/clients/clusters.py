@@ -33,6 +33,8 @@ class Clusters(BridgedSite):
                             "lock": str(self.folder / "alice")}
         for host in HOSTS:
             self.serve(host)
+        for app in ("counter", "chat"):
+            self.call(app, "init")
         self.await_health()
 
     def peers(self, app):

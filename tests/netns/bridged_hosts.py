@@ -69,12 +69,15 @@ class BridgedSite(ExitStack):
     def connect(self, *names):
         self.bridge = self.host_class(self, "bridge")
         self.bridge.shell("ip link add br0 up type bridge mcast_snooping 0")
-        self.hosts = [self.host_class(self, f"h{number}") for number in (1, 2, 3)]
-        for number, host in enumerate(self.hosts, 1):
-            self.bridge.shell(
-                f"ip link add p{number} up master br0 type veth peer name e0 netns {host.pid}")
-            # Unlike a real link, a virtual one would pass a batch of packets of any size.
-            host.shell(f"ip link set e0 up gso_max_segs 1; ip addr add 192.0.2.{number}/24 dev e0;"
-                       f"ip addr add 2001:db8::{number}/64 dev e0 nodad")
-            host.names(*names)
+        self.hosts = [self.add_host(number, *names) for number in (1, 2, 3)]
         return self.hosts
+
+    def add_host(self, number: int, *names: str) -> BridgedHost:
+        host = self.host_class(self, f"h{number}")
+        self.bridge.shell(
+            f"ip link add p{number} up master br0 type veth peer name e0 netns {host.pid}")
+        # Unlike a real link, a virtual one would pass a batch of packets of any size.
+        host.shell(f"ip link set e0 up gso_max_segs 1; ip addr add 192.0.2.{number}/24 dev e0;"
+                   f"ip addr add 2001:db8::{number}/64 dev e0 nodad")
+        host.names(*names)
+        return host
