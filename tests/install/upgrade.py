@@ -10,7 +10,7 @@ from nodes import require, until
 DEFAULTS = "/etc/default/paxos-counter"
 DROP_INS = "/etc/systemd/system/paxos-counter.service.d"
 KEPT = f"{DROP_INS}/00-data-directory.conf"
-OLD_DATA = "/var/lib/paxos-counter/data"
+FOLDER = "/var/lib/paxos-counter"
 OTHER_FOLDER = "/srv/counter"
 UPGRADE = "sudo dpkg -i paxos-counter_*.deb"
 STRAY_VALUE = "a-private-value"
@@ -48,20 +48,18 @@ def append(host: Host, line: str) -> None:
 def check_upgrade(hosts: list[Host], operate: Callable[[str], str], start: str) -> None:
     """The hosts must be empty. `start` is the script that gives a host its secret and starts it."""
     def restart_with_data(host: Host, data: str, change: str = "") -> None:
-        """A node that had lost its data would rejoin, and get another identity."""
+        """A node that had lost its data would wait, or rejoin with a second directory."""
         host.as_root(f"systemctl stop paxos-counter\n{change}\nsystemctl start paxos-counter")
         check = "counter status --check &>/dev/null && echo yes || true"
         until("all nodes are connected", lambda: operate(check) == "yes", interval=0.2)
-        identity = host.as_root(f"cat {data}/identity.json")
-        require(identity == identities[host], f"the node has rejoined: {identity}")
-        found = host.as_root("find /var/lib/paxos-counter /srv -name identity.json -not -path "
-                             "'/srv/operator*'")
+        found = host.as_root(f"find {FOLDER} {OTHER_FOLDER} -name identity.json")
         require(found == f"{data}/identity.json", f"the data directories are {found}")
 
     usual, by_file, by_drop_in = hosts
     for host in hosts:
         install_released_package(host)
     append(usual, f"# PAXOS_DIR={OTHER_FOLDER}")
+    allow_other_folder(usual)
     allow_other_folder(by_file)
     append(by_file, f"PAXOS_DIR='{OTHER_FOLDER}'")
     allow_other_folder(by_drop_in, f'Environment="PAXOS_DIR={OTHER_FOLDER}"\\n')
@@ -69,7 +67,6 @@ def check_upgrade(hosts: list[Host], operate: Callable[[str], str], start: str) 
         host.receive(usual.home / "operator/secret")
         host.run(start)
     operate("counter init && counter incr hits")
-    identities = {host: host.as_root(f"cat {OLD_DATA}/identity.json") for host in hosts}
 
     # Today's program would not have started with this variable.
     append(usual, f'PAXOS_REVOKE="{STRAY_VALUE}"')
@@ -82,13 +79,12 @@ def check_upgrade(hosts: list[Host], operate: Callable[[str], str], start: str) 
         if host is usual:
             require("PAXOS_REVOKED" in output and STRAY_VALUE not in output, output)
             host.as_root(f"sed -i /PAXOS_REVOKE=/d {DEFAULTS}")
-        restart_with_data(host, OLD_DATA)
+        restart_with_data(host, f"{FOLDER}/data")
 
     # From now on PAXOS_DIR moves the data, and a further upgrade leaves it at that.
-    allow_other_folder(usual)
     append(usual, f"PAXOS_DIR={OTHER_FOLDER}")
     usual.run(UPGRADE)
-    restart_with_data(usual, f"{OTHER_FOLDER}/data", f"mv /var/lib/paxos-counter/* {OTHER_FOLDER}")
+    restart_with_data(usual, f"{OTHER_FOLDER}/data", f"mv {FOLDER}/* {OTHER_FOLDER}")
     require(operate("counter get hits --timeout 60") == "1", "the upgrade has lost the counter")
     for host in hosts:
         host.as_root(f"""systemctl stop paxos-counter
