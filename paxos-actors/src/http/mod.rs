@@ -69,7 +69,7 @@ pub(crate) mod token;
 mod versioned;
 mod waiting;
 
-use std::net::SocketAddr;
+use std::net::{SocketAddr, TcpListener};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -174,6 +174,8 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 /// The HTTP server of a node.
 pub(crate) struct Server {
     address: SocketAddr,
+    /// A copy of the socket on which it accepts, until it stops.
+    socket: Option<TcpListener>,
     handle: ServerHandle,
     connections: Arc<HttpConnections>,
     shared: Arc<ServerState>,
@@ -183,6 +185,8 @@ pub(crate) struct Server {
 /// What a server needs to start.
 pub(crate) struct ServerConfig<'a> {
     pub(crate) address: SocketAddr,
+    /// A socket that listens there already.
+    pub(crate) socket: Option<TcpListener>,
     pub(crate) service: ServiceCalls,
     pub(crate) routes: &'a [Routes],
     pub(crate) route_closures: &'a [RouteClosure],
@@ -204,6 +208,14 @@ impl ServerConfig<'_> {
         let certificate = || HttpsCertificate::new(self.credentials, true);
         let https = (!access.is_local()).then(certificate).transpose();
         Ok((access, https.map_err(|error| self.failed(error))?))
+    }
+
+    fn listen(&self) -> Result<TcpListener, StartError> {
+        let socket = match &self.socket {
+            Some(socket) => socket.try_clone(),
+            None => listener::bind(self.address),
+        };
+        socket.map_err(|error| self.failed(error))
     }
 
     fn failed(&self, error: impl ToString) -> StartError {
@@ -278,7 +290,8 @@ impl Server {
                 .configure(|config| routes::add_last(config, &service))
                 .default_service(web::to(methods::unknown))
         };
-        let bound = listener::bind(address).map_err(|error| config.failed(error))?;
+        let bound = config.listen()?;
+        let socket = Some(bound.try_clone().map_err(|error| config.failed(error))?);
         let address = bound.local_addr().unwrap_or(address);
         let connections = HttpConnections::new(connections);
         let server = listener::serve(bound, https.clone(), connections.clone(), app);
@@ -286,12 +299,17 @@ impl Server {
         let handle = server.handle();
         actix_rt::spawn(server);
         shared.router.spawn_task("HTTP server", state::run_upkeep(Arc::downgrade(&shared)));
-        Ok(Server { address, handle, connections, shared, https })
+        Ok(Server { address, socket, handle, connections, shared, https })
     }
 
     /// The address on which the server listens.
     pub(crate) fn address(&self) -> SocketAddr {
         self.address
+    }
+
+    /// Keeps the port open after the server has stopped. New connections then wait for the next one.
+    pub(crate) fn keep_socket(&mut self) -> Option<TcpListener> {
+        self.socket.take()
     }
 
     /// Its certificate, if it uses TLS.
@@ -320,14 +338,16 @@ impl Server {
     }
 
     /// Completes the requests in progress, and ends event streams.
-    pub(crate) async fn stop(self) {
+    pub(crate) async fn stop(mut self) {
+        self.socket = None;
         self.shared.stopping.send_replace(true);
         self.handle.stop(true).await;
         self.shared.close_sessions().await;
     }
 
     /// Closes all connections at once. The sessions of their callers expire by themselves.
-    pub(crate) async fn abort(self) {
+    pub(crate) async fn abort(mut self) {
+        self.socket = None;
         self.shared.stopping.send_replace(true);
         self.handle.stop(false).await;
     }

@@ -57,7 +57,7 @@ impl WaitingServer {
     /// Starts it on a new thread, because the caller may have no actix `System`.
     pub(crate) fn start(config: &ServerConfig<'_>, reason: String) -> Result<Self, StartError> {
         let (access, https) = config.access()?;
-        let bound = listener::bind(config.address).map_err(|error| config.failed(error))?;
+        let bound = config.listen()?;
         let state = Arc::new(WaitingState {
             access,
             https,

@@ -176,6 +176,7 @@ impl NodePlan {
     ) -> http::ServerConfig<'a> {
         http::ServerConfig {
             address,
+            socket: None,
             service: self.http.calls.clone(),
             routes: &self.http.routes,
             route_closures: &self.http.route_closures,

@@ -1,6 +1,6 @@
 //! Starts and stops a node of any service.
 
-use std::net::SocketAddr;
+use std::net::{SocketAddr, TcpListener};
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -236,6 +236,15 @@ impl RunningNode {
         self.http.as_ref().map(http::Server::address)
     }
 
+    /// Completes the requests in progress, and returns the port, which stays open.
+    pub(super) async fn pause_http(&mut self) -> Option<TcpListener> {
+        let mut http = self.http.take()?;
+        let socket = http.keep_socket();
+        http.drain().await;
+        http.stop().await;
+        socket
+    }
+
     async fn without_http(mut self) -> Self {
         if let Some(http) = self.http.take() {
             http.abort().await;
@@ -254,8 +263,10 @@ impl RunningNode {
         let settings = &self.member.settings.node;
         let Graph { actors, listener, description, .. } = &mut self.graph;
         reporter.free_port();
+        let mut config = plan.server_config(address, settings, credentials);
+        config.socket = reporter.socket.lock().take();
         let server = http::Server::start(
-            plan.server_config(address, settings, credentials),
+            config,
             actors.router.clone(),
             &listener.client,
             self.monitor.clone(),
@@ -276,6 +287,10 @@ impl RunningNode {
 #[cfg(not(feature = "http"))]
 impl RunningNode {
     pub(super) fn http_address(&self) -> Option<SocketAddr> {
+        None
+    }
+
+    pub(super) async fn pause_http(&mut self) -> Option<TcpListener> {
         None
     }
 

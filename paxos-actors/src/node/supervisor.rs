@@ -217,7 +217,7 @@ impl Starter {
     async fn restart(
         &mut self,
         ends: &HandleEnds,
-        node: RunningNode,
+        mut node: RunningNode,
         failure: Failure,
     ) -> Result<RunningNode, Failure> {
         let cannot_start = |why: StartError| Failure::Restart(why.into());
@@ -245,6 +245,9 @@ impl Starter {
         } else {
             tracing::info!(target: LOG_TARGET, "restarting: {failure}");
             node.transfer_leadership().await;
+            // A load balancer already sends requests to a ready learner.
+            let socket = node.pause_http().await;
+            *self.source.reporter.socket.lock() = socket;
             ends.detach("it restarts after its promotion".to_owned());
             if !ends_within(allowed, node.release(None)).await {
                 return Err(failure);

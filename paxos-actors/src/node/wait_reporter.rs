@@ -1,10 +1,9 @@
 //! Tells the program and callers over HTTP why a node cannot start yet.
 
-use std::net::SocketAddr;
+use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
 use std::time::Duration;
 
-#[cfg(feature = "http")]
 use parking_lot::Mutex;
 use paxos_net::Credentials;
 
@@ -19,6 +18,8 @@ pub(super) struct WaitReporter {
     plan: Arc<NodePlan>,
     /// `None` if the node serves no HTTP.
     pub(super) http: Option<SocketAddr>,
+    /// The open port of the last run, until the next server takes it.
+    pub(super) socket: Arc<Mutex<Option<TcpListener>>>,
     #[cfg(feature = "http")]
     server: Arc<Mutex<Option<WaitingServer>>>,
 }
@@ -27,6 +28,7 @@ impl WaitReporter {
     pub(super) fn new(plan: Arc<NodePlan>) -> Self {
         WaitReporter {
             http: plan.ports.http,
+            socket: Arc::default(),
             plan,
             #[cfg(feature = "http")]
             server: Arc::default(),
@@ -69,7 +71,8 @@ impl WaitReporter {
             Some(server) => server.update(credentials, reason),
             none => {
                 let settings = self.plan.merged_settings()?.node;
-                let config = self.plan.server_config(address, &settings, credentials);
+                let mut config = self.plan.server_config(address, &settings, credentials);
+                config.socket = self.socket.lock().take();
                 *none = Some(WaitingServer::start(&config, reason)?);
             }
         }

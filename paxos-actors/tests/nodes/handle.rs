@@ -193,6 +193,30 @@ async fn a_handle_its_client_and_its_options_survive_a_promotion() {
 }
 
 #[tokio::test]
+async fn the_http_port_stays_open_while_a_promoted_node_restarts() {
+    let cluster = voter_and_learner();
+    let voter = spawn(&cluster, 1).await;
+    let port = std::sync::Arc::new(std::sync::OnceLock::new());
+    let known = port.clone();
+    let (report, mut connected) = unbounded_channel();
+    // A start calls this before it has an HTTP server.
+    let connect = move |election| {
+        if let Some(address) = known.get() {
+            report.send(std::net::TcpStream::connect::<std::net::SocketAddr>(*address)).ok();
+        }
+        election
+    };
+    let builder = cluster.builder::<Sum>(2).http(([127, 0, 0, 1], 0).into());
+    let learner = builder.election_policy(connect).spawn().await.unwrap();
+    port.set(learner.http_address().unwrap()).unwrap();
+    add(&learner.client(), "before").await;
+    promote(&cluster.admin, NodeId(2)).await;
+    connected.recv().await.unwrap().unwrap();
+    tokio::join!(voter.stop(), learner.stop());
+    assert!(std::net::TcpStream::connect(learner.http_address().unwrap()).is_err());
+}
+
+#[tokio::test]
 async fn a_node_that_cannot_restart_after_its_promotion_fails() {
     let cluster = voter_and_learner();
     let (voter, learner) = (spawn(&cluster, 1).await, spawn(&cluster, 2).await);
