@@ -76,11 +76,11 @@ impl PeerConfig {
     /// See [`PeerConfig::from_env`].
     pub fn from_variables(variables: Variables<'_>) -> Result<Self, VariableError> {
         variables.check()?;
-        for name in ["PAXOS_NODE", "PAXOS_NODE_FOLDER"] {
-            if variables.text(name).is_some() {
-                let why = "it belongs to a node of a cluster file: remove it, or PAXOS_PEERS";
-                return Err(VariableError::new(name, why));
-            }
+        // `serve` would start that node of a cluster file instead. Units always set PAXOS_CLUSTER
+        // and PAXOS_NODE_FOLDER, which apply only with this variable.
+        if variables.text("PAXOS_NODE").is_some() {
+            let why = "it names a node of a cluster file: remove it to use PAXOS_PEERS";
+            return Err(VariableError::new("PAXOS_NODE", why));
         }
         let missing = |name, advice| VariableError::new(name, format!("it is not set: {advice}"));
         let peers = PeerList::from_variables(variables)?;
