@@ -292,7 +292,7 @@ pub(super) fn warn_of(loss: &StartError) {
 }
 
 /// The further sentences of such an error are advice for a node that does not rejoin.
-fn first_sentence(loss: &StartError) -> String {
+pub(super) fn first_sentence(loss: &StartError) -> String {
     let text = loss.to_string();
     text.split_once(". ").map_or(&*text, |(first, _)| first).to_owned()
 }

@@ -187,7 +187,24 @@ async fn a_cluster_grows_only_by_its_admin_and_needs_no_longer_list() {
     std::fs::remove_dir_all(hosts.config(0, 1).folder).unwrap();
     let first = hosts.spawn(0, 1).await;
     assert_eq!((first.id(), first.client().execute(&1).await), (NodeId(1), Ok(2)));
-    tokio::join!(first.stop(), added[0].stop(), added[1].stop());
+
+    // Those members also prevent a second cluster, even if the host cannot verify them.
+    first.stop().await;
+    std::fs::remove_dir_all(hosts.config(0, 1).folder).unwrap();
+    let mut config = hosts.config(0, 1);
+    config.secret = SECRET.replace('9', "8").parse().unwrap();
+    let (report, mut reasons) = unbounded_channel();
+    let builder = Node::<Sum>::from_peers(config.clone());
+    let builder = builder.on_rejoin_wait(move |why| drop(report.send(why.to_owned())));
+    let refusal = async {
+        while !reasons.recv().await.unwrap().contains("is dialled by") {}
+        config.init::<Sum>().await.unwrap_err()
+    };
+    tokio::select! {
+        started = builder.spawn() => panic!("the node does not wait: {started:?}"),
+        refusal = timeout(PATIENCE, refusal) => assert_says(refusal.unwrap(), &["is dialled by"]),
+    }
+    tokio::join!(added[0].stop(), added[1].stop());
 }
 
 #[tokio::test]
@@ -220,12 +237,14 @@ async fn an_embedded_node_obeys_the_variables_of_serve_or_refuses_them() {
     let usual = [
         ("PAXOS_PEERS", &*hosts.addresses[0]),
         ("PAXOS_SECRET", SECRET),
+        // The packaged unit sets this for nodes of a cluster file.
+        ("PAXOS_NODE_FOLDER", "/etc/paxos-sum/node"),
         ("PAXOS_DIR", folder.to_str().unwrap()),
     ];
     let read = |more: &[(&str, &str)]| {
         PeerConfig::from_variables(Variables::new(&[&usual, more].concat()))
     };
-    for name in ["PAXOS_NODE", "PAXOS_NODE_FOLDER", "PAXOS_DATA_DIRECTORY"] {
+    for name in ["PAXOS_NODE", "PAXOS_DATA_DIRECTORY"] {
         assert_says(read(&[(name, "1")]).unwrap_err(), &[name]);
     }
     let config =

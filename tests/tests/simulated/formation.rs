@@ -20,6 +20,15 @@ fn the_model_finds_a_planted_violation_of_each_invariant() {
 }
 
 #[test]
+fn the_loop_of_a_node_forms_restarts_after_a_panic_and_rejoins() {
+    let report = run_formation(3, Printed::Nothing);
+    assert_eq!(report.violation, None);
+    for step in ["runs of init", "panics", "rejoins after a panic"] {
+        assert!(report.counts.contains_key(step), "{step}: {:?}", report.counts);
+    }
+}
+
+#[test]
 fn a_formation_under_faults_passes_and_repeats_exactly() {
     let [first, second] = [(); 2].map(|()| run_formation(1, Printed::Nothing));
     assert_eq!(first.violation, None);

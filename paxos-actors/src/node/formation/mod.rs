@@ -31,7 +31,7 @@ pub(super) use self::founding::{Founder, prepare_directory};
 pub(super) use self::host::{HostPlan, PeerHost};
 use self::waiting::WaitingNode;
 use super::config::NodeConfig;
-use super::rejoin::Setback;
+use super::rejoin::{Setback, first_sentence};
 use crate::config::merged_settings::MergedSettings;
 use crate::config::start_error::StartError;
 use crate::log::{DataIdentity, DirectoryLock};
@@ -100,13 +100,19 @@ impl Formation {
                     None
                 }
             };
+            let loss = loss.as_ref().or(damage.as_ref());
             let node = match &mut waiting {
                 Some(node) => node,
                 none => {
+                    // The reasons for the wait do not say what is damaged.
+                    if let Some(loss) = loss.filter(|_| !folder.is_empty()) {
+                        let loss = first_sentence(loss);
+                        tracing::warn!(target: LOG_TARGET, %loss, "this node cannot use its data");
+                    }
                     none.insert(WaitingNode::new(self.host(), bind, self.ids, on_wait.clone())?)
                 }
             };
-            match node.step(loss.as_ref().or(damage.as_ref())).await {
+            match node.step(loss).await {
                 Ok(()) => has_new_data = true,
                 Err(Setback::Fatal(error)) => return Err(error),
                 Err(Setback::Wait(why)) => node.wait(why).await?,

@@ -209,7 +209,7 @@ impl WaitingNode {
         }
         let command = match host.config.restore_command() {
             Some(command) => format!("PAXOS_RESTORE restores nothing: run `{command}` once"),
-            None => "To create one, run `init` once, or `restore BACKUP`".to_owned(),
+            None => "To create a cluster, run `init` once, or `restore BACKUP`".to_owned(),
         };
         let found = if problems.is_empty() {
             "all peers are empty".to_owned()

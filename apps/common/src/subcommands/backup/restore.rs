@@ -24,6 +24,7 @@ use crate::cli::app::block_on;
 use crate::cli::exit::{Exit, Fault};
 use crate::cli::output::Output;
 use crate::cli::progress::Progress;
+use crate::cli::stderr;
 use crate::subcommands::founding::{self, FoundingOptions};
 use crate::subcommands::init::{CreatedFiles, LeaseOption};
 use crate::subcommands::quorums::{QuorumOptions, tolerance};
@@ -243,6 +244,8 @@ impl StateOrigin {
                  not exist: check its name",
             );
         }
+        // Another thread writes these lines, which could otherwise end up within the result.
+        stderr::flush();
     }
 }
 
