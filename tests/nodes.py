@@ -22,9 +22,9 @@ EXIT_SKIPPED = 75
 NO_ANSWER = 69
 # The time in seconds that a node may take to shut down.
 SHUTDOWN_TIMEOUT = 60
-# The table of each setting that a test can give to a cluster.
-TABLES = {"policy": "election", "heartbeat_interval": "election", "suspect_after": "election",
-          "spread": "election", "segment_bytes": "log", "every_bytes": "snapshots"}
+# The table of each setting that tests give to a cluster. Other settings have none.
+TABLES = {"policy": "election.", "heartbeat_interval": "election.", "suspect_after": "election.",
+          "spread": "election.", "segment_bytes": "log.", "every_bytes": "snapshots."}
 
 
 class Failed(Exception):
@@ -179,7 +179,7 @@ class Cluster:
         self.arrange(binary, folder, sorted(free_addresses(nodes)), http)
         self.variables = [f"PAXOS_PEERS={','.join(self.addresses)}",
                           f"PAXOS_SECRET={secrets.token_hex(32)}"]
-        self.settings = "\n".join(f"{TABLES[name]}.{name} = {json.dumps(value)}"
+        self.settings = "\n".join(f"{TABLES.get(name, '')}{name} = {json.dumps(value)}"
                                   for name, value in settings.items())
         for node_folder in self.node_folders.values():
             node_folder.mkdir(parents=True)
@@ -202,6 +202,10 @@ class Cluster:
     def data(self, node):
         """The data directory of a node."""
         return self.node_folders[node] / "data"
+
+    def first_segment(self, node: int) -> int:
+        """The number of the oldest segment of a node's log. A founding can already trim some."""
+        return min(int(file.stem[4:]) for file in self.data(node).glob("log-*.seg"))
 
     def program(self, *words: str) -> list[str]:
         """The command line of the program, with the variables that all hosts share."""
