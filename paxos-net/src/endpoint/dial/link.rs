@@ -124,7 +124,8 @@ impl Links {
     }
 
     /// Adds an address at which a peer may answer, and opens a link if there is none. The address
-    /// replaces an earlier one from the same source. An open connection continues.
+    /// replaces an earlier one from the same source, and a move in the membership replaces all. An
+    /// open connection continues.
     pub fn add_address(&self, peer: NodeId, source: AddressSource, address: String) {
         let Some(shared) = self.shared.upgrade() else { return };
         if peer == shared.hello.node {
@@ -132,7 +133,7 @@ impl Links {
         }
         match self.open.lock().entry(peer) {
             Entry::Occupied(link) => {
-                link.get().state.addresses.lock().insert(source, address);
+                source.record(address, &mut link.get().state.addresses.lock());
             }
             Entry::Vacant(vacant) => {
                 vacant.insert(Link::open(&shared, peer, source, address));

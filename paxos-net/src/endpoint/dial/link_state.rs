@@ -53,6 +53,20 @@ pub enum AddressSource {
     Connection,
 }
 
+impl AddressSource {
+    /// Adds an address from this source to those of one peer.
+    ///
+    /// A recorded move voids all other addresses. An empty host at one of them would otherwise be
+    /// dialled as this peer, and take its place during its next restart. If the peer is elsewhere
+    /// after all, its next connection shows that.
+    pub(super) fn record(self, address: String, known: &mut BTreeMap<AddressSource, String>) {
+        if self == Self::Membership && known.get(&self).is_some_and(|last| *last != address) {
+            known.clear();
+        }
+        known.insert(self, address);
+    }
+}
+
 /// The state that the handles of a link share with its task.
 pub(super) struct LinkState {
     pub(super) peer: NodeId,
@@ -343,5 +357,23 @@ fn batch_of(message: &Message) -> Option<&Bytes> {
             value: Some(Value::Commands(batch)), ..
         }) => Some(&batch.bytes),
         _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_recorded_move_ends_the_dials_of_all_former_addresses() {
+        let mut known = BTreeMap::new();
+        AddressSource::ClusterFile.record("old:1".to_owned(), &mut known);
+        AddressSource::Connection.record("192.0.2.1:1".to_owned(), &mut known);
+        for _ in 0..2 {
+            AddressSource::Membership.record("old:1".to_owned(), &mut known);
+        }
+        assert_eq!(known.len(), 3);
+        AddressSource::Membership.record("new:1".to_owned(), &mut known);
+        assert!(known.values().eq(["new:1"]));
     }
 }
