@@ -11,7 +11,7 @@ use thiserror::Error;
 use tokio::time::{Instant, timeout};
 
 use super::bind;
-use super::discovery::{Discovery, PeerAnswers, describe_silence};
+use super::discovery::{Discovery, FURTHER_ANSWERS, PeerAnswers, describe_silence};
 use crate::pki::credentials::Credentials;
 use crate::pki::identity::ANY_CLUSTER;
 use crate::transport::congestion::CongestionControl;
@@ -26,9 +26,6 @@ use crate::wire::founding::{FoundingOrder, MESSAGE_BYTES_MAX, ORDER_IDLE_TIMEOUT
 
 /// The snapshot file is read in chunks of this size.
 const CHUNK_BYTES: usize = 256 << 10;
-
-/// Once one address of a name has answered, the others have this long.
-const FURTHER_ANSWERS: Duration = Duration::from_millis(500);
 
 /// The notice that the connection has ended gets this long to leave, before the process may exit.
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(50);
@@ -63,8 +60,9 @@ impl Discovery {
     }
 }
 
-/// Sends an order to the first of its peers, once. `limit` applies to the dial, to each chunk of
-/// the snapshot file, and to the answer.
+/// Sends an order to the first of its peers, once. `limit` applies to the dial, and to each chunk
+/// of the snapshot file. The answer may take as long as the connection lives: the time to check and
+/// write a state grows with its size, and an end of the connection would discard that work.
 ///
 /// # Errors
 /// See [`SendOrderError`].
@@ -114,10 +112,9 @@ async fn exchange(
         read.map_err(SendOrderError::Unreadable)?;
     }
     send.finish().ok();
-    let answer = match timeout(limit, receive.read_to_end(MESSAGE_BYTES_MAX)).await {
-        Ok(Ok(text)) => serde_json::from_slice(&text).map_err(printable),
-        Ok(Err(error)) => Err(error.to_string()),
-        Err(_) => Err("it has not answered in time".to_owned()),
+    let answer = match receive.read_to_end(MESSAGE_BYTES_MAX).await {
+        Ok(text) => serde_json::from_slice(&text).map_err(printable),
+        Err(error) => Err(error.to_string()),
     };
     answer.map_err(SendOrderError::Unanswered)
 }

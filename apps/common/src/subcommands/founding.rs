@@ -20,8 +20,8 @@ use crate::cli::peers;
 /// The options of a founding on waiting hosts.
 #[derive(Args, Debug)]
 pub(super) struct FoundingOptions {
-    /// With PAXOS_PEERS: the limit of each wait, for the hosts, the first one's answer, and the
-    /// opening of the cluster
+    /// With PAXOS_PEERS: the limit of the wait for the hosts, and of that for the opening of the
+    /// cluster
     #[arg(long, value_name = "DURATION", value_parser = parse_timeout, default_value = "60s")]
     timeout: Duration,
 }

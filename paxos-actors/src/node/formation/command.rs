@@ -36,7 +36,7 @@ pub struct FoundingCommand<'a> {
     pub access: PeerAccess,
     /// The name of the service.
     pub service: &'static str,
-    /// The limit of each wait: for the hosts, for the founder, and for the opening of the cluster.
+    /// The limit of the wait for the hosts, and of that for the opening of the cluster.
     pub timeout: Duration,
     /// Sockets and random numbers.
     pub network: Network,
@@ -65,8 +65,8 @@ pub struct FoundingError {
 
 impl PeerConfig {
     /// Founds an empty cluster of the service `S` on the listed hosts, as the command `init` does.
-    /// All of them must wait with empty folders. It returns once the cluster takes commands, and
-    /// each of its waits lasts for up to 60 s.
+    /// All of them must wait with empty folders. It returns once the cluster takes commands. It
+    /// waits up to 60 s for the hosts, and as long for the opening of the cluster.
     ///
     /// Call it once, on an operator's request. A program that calls it at each start would take
     /// lost volumes for a first start, and serve an empty state.
