@@ -34,7 +34,6 @@ pub use crate::node::bootstrap::AUTHORITY_FOLDER;
 pub use crate::node::builder::{in_own_process, node_of_host, spawn_in};
 pub use crate::node::formation::{FoundedCluster, FoundingCommand};
 pub use crate::node::plan::OwnProcess;
-pub use crate::node::rejoin::Rejoin;
 pub use crate::node::restarts::{ProcessRestart, RestartPause};
 pub use crate::node::surroundings::{OpenEnvironment, Surroundings};
 pub use crate::node::transfer::{

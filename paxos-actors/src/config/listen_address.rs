@@ -19,16 +19,16 @@ const DEBIAN_HOST: Ipv4Addr = Ipv4Addr::new(127, 0, 1, 1);
 
 /// The `host:port` of a node, and those of its peers.
 #[derive(Clone)]
-pub(crate) struct NodeAddresses {
+pub(crate) struct HostAddresses {
     pub(crate) own: String,
     pub(crate) peers: Vec<String>,
 }
 
-impl NodeAddresses {
+impl HostAddresses {
     pub(crate) fn in_file(cluster: &ClusterFile, me: NodeId) -> Result<Self, StartError> {
         let mut others = cluster.nodes.clone();
         let own = others.remove(&me).ok_or_else(|| StartError::no_such_node(cluster, me))?;
-        Ok(NodeAddresses { own, peers: others.into_values().collect() })
+        Ok(HostAddresses { own, peers: others.into_values().collect() })
     }
 
     /// The address for the socket of the node; it may be [missing](is_missing). This call blocks

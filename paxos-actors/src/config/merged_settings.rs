@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 
@@ -39,15 +40,21 @@ impl SettingsSources {
             overlay(&mut changes.shared, &layer.shared);
             overlay(&mut changes.node, &layer.node);
         }
-        // A program can set options that have no key, and decoding would reset those.
-        let mut shared = self.base.shared.clone();
-        if !changes.shared.is_empty() {
-            let mut fields = fields_of(&shared);
-            overlay(&mut fields, &changes.shared);
-            shared = decode(fields)?;
+        let base = self.base.shared.clone();
+        let changed = |key| changes.shared.get(key);
+        let shared = SharedSettings {
+            election: section(base.election, changed("election"))?,
+            log: section(base.log, changed("log"))?,
+            snapshots: section(base.snapshots, changed("snapshots"))?,
+            gateway: section(base.gateway, changed("gateway"))?,
+            limits: section(base.limits, changed("limits"))?,
+            codec: changed("codec").cloned().map_or(Ok(base.codec), decode)?,
+            founding: decode(changes.shared.clone().into())?,
+        };
+        if changed("election").is_some() {
             shared.election.check().map_err(conflict)?;
         }
-        Ok(MergedSettings { shared, node: decode(changes.node)? })
+        Ok(MergedSettings { shared, node: decode(changes.node.into())? })
     }
 }
 
@@ -85,8 +92,20 @@ fn overlay(base: &mut Map<String, Value>, changes: &Map<String, Value>) {
     }
 }
 
-fn decode<T: DeserializeOwned>(fields: Map<String, Value>) -> Result<T, StartError> {
-    serde_json::from_value(fields.into()).map_err(conflict)
+/// A section with these changes. Without any, it also keeps its options that have no key, which
+/// only a program can set.
+fn section<T: Serialize + DeserializeOwned>(
+    base: T,
+    changes: Option<&Value>,
+) -> Result<T, StartError> {
+    let Some(Value::Object(changes)) = changes else { return Ok(base) };
+    let mut fields = fields_of(&base);
+    overlay(&mut fields, changes);
+    decode(fields.into())
+}
+
+fn decode<T: DeserializeOwned>(value: Value) -> Result<T, StartError> {
+    serde_json::from_value(value).map_err(conflict)
 }
 
 fn conflict(why: impl ToString) -> StartError {
@@ -113,6 +132,7 @@ mod tests {
         sources.base.node.rejoin = Some(true);
         sources.base.shared.snapshots.keep = 4;
         sources.base.shared.snapshots.every_bytes = 77;
+        sources.base.shared.gateway.requests_max = 5;
         assert_eq!(seen(&sources), (true, 4, 0));
 
         let text = "\u{feff}rejoin = false\r\npriority = 1\r\n[snapshots]\r\nkeep = 5";
@@ -124,7 +144,8 @@ mod tests {
 
         sources.program.set(&NodeSettings { rejoin: Some(false), ..NodeSettings::default() });
         assert_eq!(seen(&sources), (false, 6, 1));
-        assert_eq!(sources.merge(folder.path()).unwrap().shared.snapshots.every_bytes, 77);
+        let shared = sources.merge(folder.path()).unwrap().shared;
+        assert_eq!((shared.snapshots.every_bytes, shared.gateway.requests_max), (77, 5));
     }
 
     #[test]
@@ -148,6 +169,6 @@ mod tests {
         assert!(sources.merge(folder.path()).unwrap_err().to_string().contains("need policy"));
         sources.base.shared.election.policy = ElectionPolicy::Phi;
         let shared = sources.merge(folder.path()).unwrap().shared;
-        assert_eq!((shared.election.phi.window, shared.lease), (5, Some(Duration::ZERO)));
+        assert_eq!((shared.election.phi.window, shared.founding.lease), (5, Some(Duration::ZERO)));
     }
 }

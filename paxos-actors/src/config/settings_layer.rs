@@ -36,7 +36,7 @@ pub struct SettingsLayer {
 }
 
 /// The settings that a cluster file or a preset has too. Hosts usually have the same ones.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
 pub(crate) struct SharedSettings {
     pub(crate) codec: Codec,
@@ -45,8 +45,15 @@ pub(crate) struct SharedSettings {
     pub(crate) snapshots: SnapshotOptions,
     pub(crate) gateway: GatewayOptions,
     pub(crate) limits: Limits,
-    /// Only a founding uses this key and the next two.
-    #[serde(skip_serializing, deserialize_with = "lease")]
+    #[serde(flatten)]
+    pub(crate) founding: FoundingSettings,
+}
+
+/// The settings that apply only when a cluster is founded.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct FoundingSettings {
+    #[serde(deserialize_with = "lease")]
     pub(crate) lease: Option<Duration>,
     pub(crate) phase1: Option<u64>,
     pub(crate) phase2: Option<u64>,

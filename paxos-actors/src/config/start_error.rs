@@ -126,7 +126,8 @@ pub enum StartError {
     Database(#[from] DatabaseError),
     /// The host does not have the address for HTTP, or not yet.
     #[error(
-        "cannot serve HTTP on {0}: it is not an address of this host; choose one with --http or PAXOS_HTTP"
+        "cannot serve HTTP on {0}: it is not an address of this host; choose one with --http or \
+         PAXOS_HTTP"
     )]
     HttpAddressMissing(SocketAddr),
     /// The node has lost its data, and needs an operator for this reason.

@@ -9,7 +9,7 @@ use paxos_net::{Client, Credentials, Endpoint, EndpointConfig, Network};
 use super::GraphConfig;
 use super::recovery::Run;
 use crate::actors::ingress::Ingress;
-use crate::config::listen_address::NodeAddresses;
+use crate::config::listen_address::HostAddresses;
 use crate::config::start_error::StartError;
 use crate::runtime::peers::Peers;
 use crate::runtime::router::Router;
@@ -50,7 +50,7 @@ impl Listener {
             credentials: credentials.clone(),
             bind: config
                 .bind
-                .map_or_else(|| NodeAddresses::in_file(cluster, *me)?.choose(false), Ok)?,
+                .map_or_else(|| HostAddresses::in_file(cluster, *me)?.choose(false), Ok)?,
             codec: cluster.codec,
             limits: cluster.limits.clone(),
             addresses: cluster.nodes.clone(),

@@ -307,7 +307,7 @@ impl Server {
         self.address
     }
 
-    /// Keeps the port open after the server has stopped. New connections then wait for the next one.
+    /// Keeps the port open after the server has stopped. Connections then wait for the next one.
     pub(crate) fn keep_socket(&mut self) -> Option<TcpListener> {
         self.socket.take()
     }

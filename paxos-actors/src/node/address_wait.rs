@@ -8,7 +8,7 @@ use paxos_net::BindError;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 
-use crate::config::listen_address::{self, NodeAddresses};
+use crate::config::listen_address::{self, HostAddresses};
 use crate::config::start_error::StartError;
 
 /// The name of this module in the log and in `RUST_LOG`.
@@ -23,7 +23,7 @@ const PROVISIONAL_WAIT: Duration = Duration::from_secs(5);
 /// Returns the address to listen on: `bind`, or else one of the node's own name. Logs each new
 /// reason for waiting, and passes it to `on_wait`.
 pub(super) async fn wait(
-    addresses: &NodeAddresses,
+    addresses: &HostAddresses,
     bind: Option<SocketAddr>,
     http: Option<SocketAddr>,
     limit: Option<Duration>,
@@ -62,7 +62,7 @@ pub(super) async fn in_thread<T: Send + 'static>(
 }
 
 fn check(
-    addresses: &NodeAddresses,
+    addresses: &HostAddresses,
     bind: Option<SocketAddr>,
     http: Option<SocketAddr>,
     may_wait: bool,

@@ -17,11 +17,11 @@ use super::config::NodeConfig;
 use super::formation::PeerConfig;
 use super::handle::NodeHandle;
 use super::node_of::NodeOf;
-use super::plan::{NodePlan, Origin, OwnProcess};
+use super::plan::{NodeOrigin, NodePlan, OwnProcess};
 use super::supervisor;
 use super::surroundings::Surroundings;
 use crate::config::host_variables::HostVariables;
-use crate::config::listen_address::NodeAddresses;
+use crate::config::listen_address::HostAddresses;
 use crate::config::settings::NodeSettings;
 use crate::config::start_error::StartError;
 use crate::database::{DiskStateMachine, OnDisk, Opener};
@@ -71,8 +71,8 @@ impl<S: StateMachine> NodeBuilder<S> {
     }
 
     /// Calls `report` with the reason after each attempt to [rejoin](Self::rejoin) that the node
-    /// has to repeat, and while it waits for its [peers](crate::Node::from_peers). The node logs each new
-    /// reason anyway.
+    /// has to repeat, and while it waits for its [peers](crate::Node::from_peers). The node
+    /// logs each new reason anyway.
     pub fn on_rejoin_wait(self, report: impl Fn(&str) + Send + Sync + 'static) -> Self {
         self.with(|plan| plan.on_data_wait = Some(Arc::new(report)))
     }
@@ -247,9 +247,9 @@ impl<S: StateMachine> NodeBuilder<S> {
     ) -> Result<Self, StartError> {
         let mut plan = self.plan?;
         match &mut plan.origin {
-            Origin::Peers { address_limit, .. } => *address_limit = Some(limit),
-            Origin::Files { cluster, node, .. } => {
-                let addresses = NodeAddresses::in_file(cluster, *node)?;
+            NodeOrigin::Peers { address_limit, .. } => *address_limit = Some(limit),
+            NodeOrigin::Files { cluster, node, .. } => {
+                let addresses = HostAddresses::in_file(cluster, *node)?;
                 let ports = plan.ports;
                 let found =
                     address_wait::wait(&addresses, ports.bind, ports.http, Some(limit), on_wait);

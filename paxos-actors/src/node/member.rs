@@ -7,7 +7,7 @@ use paxos_net::Credentials;
 
 use super::config::NodeConfig;
 use super::formation::{Formation, HostPlan, PeerHost};
-use super::plan::{NodePlan, Origin, Ports};
+use super::plan::{NodeOrigin, NodePlan, Ports};
 use super::rejoin::Rejoin;
 use super::surroundings::Surroundings;
 use super::wait_reporter::WaitReporter;
@@ -16,7 +16,7 @@ use crate::config::merged_settings::MergedSettings;
 use crate::config::start_error::StartError;
 
 /// A node that knows its cluster, its id and its address, for one run.
-pub(super) struct Member {
+pub(super) struct MemberPlan {
     /// Its cluster file has the merged settings.
     pub(super) config: NodeConfig,
     pub(super) data: PathBuf,
@@ -58,12 +58,12 @@ impl MemberSource {
         &mut self,
         loss: Option<StartError>,
         surroundings: &Surroundings,
-    ) -> Result<Member, StartError> {
+    ) -> Result<MemberPlan, StartError> {
         let plan = self.plan.clone();
         // An invalid setting ends the node before it waits for anything.
         let settings = plan.merged_settings()?;
         match &plan.origin {
-            Origin::Files { cluster, node, path } => {
+            NodeOrigin::Files { cluster, node, path } => {
                 let file = settings.applied_to((**cluster).clone());
                 let config = NodeConfig {
                     network: surroundings.network.clone(),
@@ -77,7 +77,7 @@ impl MemberSource {
                 }
                 Ok(member)
             }
-            Origin::Peers { config, prepare, address_limit } => {
+            NodeOrigin::Peers { config, prepare, address_limit } => {
                 let reporter = self.reporter.clone();
                 let formation = match &mut self.formation {
                     Some(formation) => formation,
@@ -107,7 +107,7 @@ impl MemberSource {
                 let bind = self.ports.bind.expect("the host has waited for its address");
                 let formed = formation.run(bind, loss, Arc::new(on_wait)).await?;
                 let host = formation.host();
-                Ok(Member {
+                Ok(MemberPlan {
                     host: Some(host),
                     replaces_former_life: true,
                     has_new_data: formed.has_new_data,
@@ -117,14 +117,21 @@ impl MemberSource {
         }
     }
 
+    /// The node runs as this member. Its handle keeps the ids, so no later run may have others.
+    pub(super) fn on_started(&mut self, member: &MemberPlan) {
+        if let Some(formation) = &mut self.formation {
+            formation.ids = Some((member.config.cluster.cluster, member.config.node));
+        }
+    }
+
     fn of_config(
         &self,
         config: NodeConfig,
         settings: MergedSettings,
-    ) -> Result<Member, StartError> {
+    ) -> Result<MemberPlan, StartError> {
         let address = config.address()?.to_owned();
         let follows = !self.ports.is_fixed && address.parse::<std::net::SocketAddr>().is_err();
-        Ok(Member {
+        Ok(MemberPlan {
             config: NodeConfig { bind: self.ports.bind, http: self.ports.http, ..config },
             data: self.plan.data_directory(),
             settings,
@@ -136,7 +143,7 @@ impl MemberSource {
         })
     }
 
-    fn rejoin(&mut self, member: &Member) -> &mut Rejoin {
+    fn rejoin(&mut self, member: &MemberPlan) -> &mut Rejoin {
         self.rejoin.get_or_insert_with(|| {
             let reporter = self.reporter.clone();
             let on_wait = Box::new(move |why: &str| {
@@ -144,7 +151,7 @@ impl MemberSource {
                 reporter.announce_data_wait(why);
                 Ok(())
             });
-            Rejoin::with(member.config.clone(), member.data.clone(), self.plan.service, on_wait)
+            Rejoin::new(member.config.clone(), member.data.clone(), self.plan.service, on_wait)
         })
     }
 }

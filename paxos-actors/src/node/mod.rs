@@ -17,7 +17,7 @@ mod member;
 mod node_of;
 mod ordered_watch;
 pub(crate) mod plan;
-pub(crate) mod rejoin;
+mod rejoin;
 mod renewal;
 mod replay;
 pub(crate) mod restarts;

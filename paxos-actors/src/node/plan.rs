@@ -28,7 +28,7 @@ use crate::runtime::service::AnyService;
 /// Everything that is needed to start a node, as often as necessary.
 pub(super) struct NodePlan {
     pub(super) service: AnyService,
-    pub(super) origin: Origin,
+    pub(super) origin: NodeOrigin,
     pub(super) folder: PathBuf,
     /// `None`: the data directory in the folder.
     pub(super) data: Option<PathBuf>,
@@ -43,13 +43,13 @@ pub(super) struct NodePlan {
     #[cfg(feature = "http")]
     pub(super) http: HttpPlan,
     /// Gets the reason whenever the node waits for its data or its peers.
-    pub(super) on_data_wait: Option<WaitReport>,
+    pub(super) on_data_wait: Option<ReasonReport>,
     /// `None` if the node shares its process with an application.
     pub(super) process: Option<OwnProcess>,
 }
 
 /// Where a node learns its cluster, its id and its address.
-pub(super) enum Origin {
+pub(super) enum NodeOrigin {
     /// From its data, or else from its peers.
     Peers {
         config: Arc<PeerConfig>,
@@ -88,18 +88,19 @@ pub(super) struct HttpPlan {
 /// A process that exists only to run one node, and that a supervisor starts again after a failure.
 pub struct OwnProcess {
     /// Gets each reason for which the service keeps the node from starting.
-    pub on_service_wait: WaitReport,
+    pub on_service_wait: ReasonReport,
     /// How the process restarts itself after a failure of the service.
     pub restart: ProcessRestart,
 }
 
-type WaitReport = Arc<dyn Fn(&str) + Send + Sync>;
+type ReasonReport = Arc<dyn Fn(&str) + Send + Sync>;
 type ElectionChange<R> = Arc<dyn Fn(Election) -> R + Send + Sync>;
 
 impl NodePlan {
     pub(super) fn of_files<S: StateMachine>(config: NodeConfig, path: Option<PathBuf>) -> Self {
         let base = MergedSettings::of_cluster_file(&config.cluster);
-        let origin = Origin::Files { cluster: Box::new(config.cluster), node: config.node, path };
+        let origin =
+            NodeOrigin::Files { cluster: Box::new(config.cluster), node: config.node, path };
         let mut plan = Self::new::<S>(origin, config.folder, base);
         plan.ports =
             Ports { bind: config.bind, is_fixed: config.bind.is_some(), http: config.http };
@@ -118,7 +119,7 @@ impl NodePlan {
             ..NodeSettings::default()
         };
         let config = Arc::new(config);
-        let origin = Origin::Peers {
+        let origin = NodeOrigin::Peers {
             config: config.clone(),
             prepare: prepare_directory::<S>,
             address_limit: None,
@@ -187,7 +188,7 @@ impl NodePlan {
         }
     }
 
-    fn new<S: StateMachine>(origin: Origin, folder: PathBuf, base: MergedSettings) -> Self {
+    fn new<S: StateMachine>(origin: NodeOrigin, folder: PathBuf, base: MergedSettings) -> Self {
         NodePlan {
             service: AnyService::newest_of::<S>(),
             origin,

@@ -7,7 +7,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use paxos_core::{Life, StateMachine};
+use paxos_core::Life;
 use paxos_net::client::RejoinPlan;
 use paxos_net::protocol::{PeerRefusal, Refused};
 use paxos_net::{Client, ClientConfig, ClientError, Credentials, Identity};
@@ -15,7 +15,7 @@ use tokio::time::{sleep, timeout};
 
 use super::config::NodeConfig;
 use super::lost_directory::LostDirectory;
-use crate::config::listen_address::NodeAddresses;
+use crate::config::listen_address::HostAddresses;
 use crate::config::start_error::StartError;
 use crate::log::DataIdentity;
 use crate::runtime::service::AnyService;
@@ -42,12 +42,10 @@ const RESTORE_ADVICE: &str =
     "`restore` makes a new cluster of a backup, or of a data directory with a state";
 
 /// The attempts of a node to get a new life.
-pub struct Rejoin {
+pub(super) struct Rejoin {
     config: NodeConfig,
     data: PathBuf,
     service: AnyService,
-    /// `None`: those in the folder of the node, which can be replaced while it waits.
-    credentials: Option<Credentials>,
     /// Whether the members dial this process as the node. Then no other one has its place, and
     /// files of a former life are only damage.
     pub(super) is_dialled: bool,
@@ -66,20 +64,16 @@ pub(super) enum Setback {
 }
 
 impl Rejoin {
-    /// The rejoin of a node with this certificate and data directory. It passes each reason for
-    /// waiting to `on_wait`.
-    pub fn new<S: StateMachine>(
+    /// The rejoin of a node with this data directory. It passes each reason for waiting to
+    /// `on_wait`.
+    pub(super) fn new(
         config: NodeConfig,
-        credentials: Credentials,
         data: PathBuf,
-        on_wait: Box<dyn Fn(&str) + Send + Sync>,
+        service: AnyService,
+        on_wait: WaitReport,
     ) -> Self {
-        let on_wait = Box::new(move |why: &str| {
-            on_wait(why);
-            Ok(())
-        });
-        let rejoin = Self::with(config, data, AnyService::newest_of::<S>(), on_wait);
-        Rejoin { credentials: Some(credentials), ..rejoin }
+        let reported = String::new();
+        Rejoin { config, data, service, is_dialled: false, on_wait, reported, delay: DELAY_MIN }
     }
 
     /// Tries once to replace the data that a start has failed to open with this error. Returns
@@ -87,7 +81,7 @@ impl Rejoin {
     ///
     /// # Errors
     /// If the directory or the certificate needs an operator, or if there is no other node to ask.
-    pub fn attempt<'a>(
+    pub(super) fn attempt<'a>(
         &'a mut self,
         loss: &'a StartError,
     ) -> BoxFuture<'a, Result<bool, StartError>> {
@@ -117,24 +111,6 @@ impl Rejoin {
         outcome
     }
 
-    pub(super) fn with(
-        config: NodeConfig,
-        data: PathBuf,
-        service: AnyService,
-        on_wait: WaitReport,
-    ) -> Self {
-        Rejoin {
-            config,
-            data,
-            service,
-            credentials: None,
-            is_dialled: false,
-            on_wait,
-            reported: String::new(),
-            delay: DELAY_MIN,
-        }
-    }
-
     /// The node knows its cluster only from the cluster file, which it does not read again. If that
     /// lists no other node, no wait can help.
     fn check_other_nodes(&self, loss: &StartError) -> Result<(), StartError> {
@@ -151,10 +127,8 @@ impl Rejoin {
     /// The certificate decides which node rejoins.
     fn client(&self) -> Result<Client, StartError> {
         let config = &self.config;
-        let credentials = match &self.credentials {
-            Some(credentials) => credentials.clone(),
-            None => Credentials::load(&config.folder)?,
-        };
+        // The operator can replace the certificate while the node waits.
+        let credentials = Credentials::load(&config.folder)?;
         let expected = Identity::peer(config.cluster.cluster, config.node);
         if *credentials.identity() != expected {
             let found = credentials.identity();
@@ -236,7 +210,7 @@ impl Rejoin {
     fn check_port(&self) -> Result<(), Setback> {
         let NodeConfig { cluster, node, bind, network, .. } = &self.config;
         let address =
-            bind.map_or_else(|| NodeAddresses::in_file(cluster, *node)?.choose(false), Ok)?;
+            bind.map_or_else(|| HostAddresses::in_file(cluster, *node)?.choose(false), Ok)?;
         match network.sockets.open(address) {
             Err(error) if error.kind() == ErrorKind::AddrInUse => Err(Setback::Wait(format!(
                 "node {} still runs as another process, or another program listens on {address}: \

@@ -100,8 +100,11 @@ mod tests {
         let once = Once::new();
         let lazy = LazyLock::<u8>::new(|| panic!("a bug"));
         for panic in [
-            second_panic(|| assert!(mutex.lock().unwrap().is_some())),
-            second_panic(|| assert!(lock.write().unwrap_or_else(|why| panic!("{why}")).is_some())),
+            second_panic(|| assert_eq!(mutex.lock().unwrap().expect("a bug"), 1)),
+            second_panic(|| {
+                let held = lock.write().unwrap_or_else(|why| panic!("{why}"));
+                assert!(held.is_some(), "a bug");
+            }),
             second_panic(|| once.call_once(|| panic!("a bug"))),
             second_panic(|| assert_eq!(*lazy, 1)),
         ] {

@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::external_detector::ExternalDetector;
 use super::formation::start_duties;
-use super::member::Member;
+use super::member::MemberPlan;
 use super::plan::NodePlan;
 use super::start_watch::StartWatch;
 use super::surroundings::Surroundings;
@@ -62,7 +62,7 @@ pub(super) struct RunningNode {
     pub(super) graph: Graph,
     pub(super) monitor: Arc<NodeMonitor>,
     pub(super) service: AnyService,
-    pub(super) member: Member,
+    pub(super) member: MemberPlan,
     #[cfg(feature = "http")]
     http: Option<http::Server>,
 }
@@ -71,13 +71,13 @@ impl RunningNode {
     /// Starts one run of a member.
     pub(super) fn start<'a>(
         plan: &'a NodePlan,
-        member: Member,
+        member: MemberPlan,
         surroundings: &'a mut Surroundings,
         reporter: &'a WaitReporter,
         mut supervision: NodeSupervision,
     ) -> LocalBoxFuture<'a, Result<Self, StartError>> {
         Box::pin(async move {
-            let Member { config, data, settings, .. } = &member;
+            let MemberPlan { config, data, settings, .. } = &member;
             let policy = config.cluster.election.policy;
             if plan.detector.is_some() && policy == ElectionPolicy::External {
                 return Err(StartError::TwoDetectors);
@@ -122,11 +122,11 @@ impl RunningNode {
 
     fn start_actors(
         plan: &NodePlan,
-        member: Member,
+        member: MemberPlan,
         environment: Environment,
         supervision: NodeSupervision,
     ) -> Result<Self, StartError> {
-        let Member { config, data, .. } = &member;
+        let MemberPlan { config, data, .. } = &member;
         let service = plan.service;
         let files = environment.lock.as_ref().map(|lock| lock.files.clone());
         let own = files.clone().unwrap_or_default();
@@ -164,7 +164,7 @@ impl RunningNode {
 
     /// Whether the node starts again by itself after this failure.
     pub(super) fn restarts_after(&self, failure: &Failure) -> bool {
-        let Member { settings, replaces_former_life, .. } = &self.member;
+        let MemberPlan { settings, replaces_former_life, .. } = &self.member;
         failure.needs_restart()
             || (failure.is_of_service() && settings.restarts_after_panics())
             || (failure.is_former_life() && *replaces_former_life && settings.rejoins())

@@ -18,7 +18,7 @@ use tokio::time::{sleep, timeout};
 use super::handle::{HandleEnds, NodeHandle, Order};
 use super::lost_directory::forget_request;
 use super::member::MemberSource;
-use super::plan::{NodePlan, Origin};
+use super::plan::{NodeOrigin, NodePlan};
 use super::restarts::RestartPause;
 use super::running::RunningNode;
 use super::surroundings::Surroundings;
@@ -44,8 +44,8 @@ pub(super) fn spawn(plan: NodePlan) -> BoxFuture<'static, Result<NodeHandle, Sta
     Box::pin(async move {
         let (report, started) = oneshot::channel();
         let name = match &plan.origin {
-            Origin::Files { node, .. } => format!("node-{}", node.0),
-            Origin::Peers { .. } => "node".to_owned(),
+            NodeOrigin::Files { node, .. } => format!("node-{}", node.0),
+            NodeOrigin::Peers { .. } => "node".to_owned(),
         };
         let thread = thread::Builder::new().name(name).stack_size(STACK_BYTES);
         thread.spawn(|| run_thread(plan, report)).map_err(StartError::no_thread)?;
@@ -107,6 +107,8 @@ struct Starter {
     supervision: NodeSupervision,
     /// The pause after the last failure of the service.
     pause: Option<RestartPause>,
+    /// Whether one of those failures was a panic in this process.
+    has_panicked: bool,
 }
 
 /// What precedes the next try to start.
@@ -128,7 +130,8 @@ impl Supervisor {
         let supervision =
             NodeSupervision { expects_restarts: plan.process.is_some(), ..Default::default() };
         let source = MemberSource::new(plan.clone());
-        let mut starter = Starter { plan, surroundings, source, supervision, pause };
+        let mut starter =
+            Starter { plan, surroundings, source, supervision, pause, has_panicked: false };
         let node = starter.start(pause.map_or(Remedy::None, Remedy::Pause)).await?;
         let (handle, ends) = NodeHandle::of(&node, starter.supervision.clone());
         Ok((handle, Supervisor { ends, starter }, node))
@@ -202,6 +205,7 @@ impl Starter {
             remedy = match started.await {
                 Ok(node) => {
                     forget_request(&data);
+                    self.source.on_started(&node.member);
                     return Ok(node);
                 }
                 Err(loss) if loss.is_lost_data() && may_rejoin => Remedy::Rejoin(loss),
@@ -272,10 +276,12 @@ impl Starter {
     ) -> Result<Remedy, StartError> {
         let slot = self.supervision.call.last_slot();
         let is_poisoned = |earlier: RestartPause| earlier.explains(slot, &failure.to_string());
-        if self.plan.process.is_none() && is_panic && self.pause.is_some_and(is_poisoned) {
+        let is_further_panic = is_panic && std::mem::replace(&mut self.has_panicked, true);
+        if self.plan.process.is_none() && is_further_panic && self.pause.is_some_and(is_poisoned) {
             self.clear_blame()?;
             return Err(StartError::Panicked(format!(
-                "an earlier panic has broken something outside of the state, such as a static                  lock, so only a new process can continue: {failure}"
+                "an earlier panic has broken something outside of the state, such as a static \
+                 lock, so only a new process can continue: {failure}"
             )));
         }
         let pause = self.next_pause();

@@ -1,4 +1,5 @@
-//! The rules by which an order forms a cluster from a list of peers. See `docs/internals/formation.md`.
+//! The rules by which an order forms a cluster from a list of peers. See
+//! `docs/internals/formation.md`.
 //!
 //! One peer founds the cluster as its only voter. The others are its learners, and get their data
 //! directories through a rejoin. One change then promotes them all, and opens the cluster.

@@ -40,9 +40,9 @@ pub(super) const RETRY: Duration = Duration::from_millis(10);
 /// The part of a node that proposes [`ExtendedEntry::Announce`]. The driver calls
 /// [`propose`](Self::propose) when the node is elected, before any command, and then periodically.
 ///
-/// The date is the median of the clocks that have reported within 5 s, so a minority of wrong
-/// clocks has no effect, even if the leader has one. Of two middle clocks the earlier one counts:
-/// the date can catch up later, but never go back.
+/// The date is the median of the clocks that have reported within 5 s, so wrong clocks have no
+/// effect while they are a minority of those, even if the leader has one. Of two middle clocks the
+/// earlier one counts: the date can catch up later, but never go back.
 ///
 /// Invariant: time alone causes at most one announcement per day, after the first few. Only a jump
 /// of the clocks or a new lag of the applied date is corrected beyond that.

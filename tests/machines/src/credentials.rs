@@ -1,10 +1,12 @@
 //! The certificates of all nodes and clients, created once per process.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::sync::OnceLock;
 
 use paxos_core::{ClusterId, NodeId};
 use paxos_net::authority::KeyKind;
+use paxos_net::certs::CertsError;
 use paxos_net::{Authority, Credentials, Identity};
 
 /// The cluster of all runs.
@@ -31,6 +33,11 @@ pub fn of_admin() -> Credentials {
 /// The credentials of a node.
 pub fn of_node(node: NodeId) -> Credentials {
     all().nodes[&node].clone()
+}
+
+/// Writes a new certificate of a node into its folder.
+pub(crate) fn save(node: NodeId, folder: &Path) -> Result<(), CertsError> {
+    all().authority.issue(&Identity::peer(CLUSTER, node)).expect("the name is valid").save(folder)
 }
 
 /// The credentials of a client.

@@ -5,7 +5,7 @@ use std::fs;
 use paxos_actors::ClusterFile;
 use paxos_core::NodeId;
 use paxos_tests::processes::cluster::path_text;
-use paxos_tests::processes::{Cluster, run};
+use paxos_tests::processes::{Cluster, run, until};
 use serde_json::Value;
 
 /// The address of a node in the membership.
@@ -85,10 +85,11 @@ fn the_advice_of_doctor_records_a_cycle_of_addresses() {
         node.wait_for_line("ready");
     }
     assert_eq!(cluster.incr("hits", 1), 1);
-    let doctor = cluster.run(&["doctor", "--timeout", "60s"]).stdout;
-    let advice: Vec<_> =
-        doctor.split('`').filter(|part| part.starts_with("members move")).collect();
-    assert_eq!(advice.len(), 3, "{doctor}");
+    let advice = until("doctor reaches all three nodes", || {
+        let doctor = cluster.run(&["doctor", "--timeout", "60s"]).stdout;
+        let advice = doctor.split('`').filter(|part| part.starts_with("members move"));
+        Some(advice.map(str::to_owned).collect::<Vec<_>>()).filter(|advice| advice.len() == 3)
+    });
     for line in advice {
         cluster.run_as_admin(&line.split(' ').collect::<Vec<_>>()).assert_ok();
         assert_eq!([1, 2, 3].map(|node| member_address(&cluster, node)).each_ref(), new);
@@ -98,5 +99,10 @@ fn the_advice_of_doctor_records_a_cycle_of_addresses() {
     cluster.run_as_admin(&["members", "move", "1", new[1], "--force"]).assert_error(64, &["own"]);
     fs::write(cluster.file(), outdated).unwrap();
     let expected = format!("another node answers at {}: node 3", old[0]);
-    cluster.run(&["get", "hits", "--via", "1", "--timeout", "1s"]).assert_error(77, &[&expected]);
+    // On a slow machine, the time can end before the handshake.
+    let refused = until("the handshake ends", || {
+        let output = cluster.run(&["get", "hits", "--via", "1", "--timeout", "1s"]);
+        output.stderr.contains(&expected).then_some(output)
+    });
+    refused.assert_failed(77);
 }

@@ -5,7 +5,8 @@ use std::net::UdpSocket;
 use std::sync::mpsc::channel;
 use std::thread;
 
-use paxos_actors::{Context, Node, NodeConfig, StateMachine};
+use counter::CounterService;
+use paxos_actors::{Node, NodeConfig, StateMachine, forward_state_machine};
 use paxos_core::NodeId;
 use paxos_tests::processes::cluster::path_text;
 use paxos_tests::processes::output::{run_app, run_command};
@@ -144,21 +145,15 @@ fn doctor_names_another_service() {
     assert!(output.stdout.contains("runs the service counter, not chat"), "{output:?}");
 }
 
-/// The next version of the counter. Its state does not matter here.
-#[derive(Debug, Default, Serialize, Deserialize)]
-struct NextCounter;
+/// The next version of the counter.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(transparent)]
+struct NextCounter(CounterService);
 
 impl StateMachine for NextCounter {
-    const NAME: &'static str = "counter";
+    forward_state_machine!(self.0: CounterService, except VERSION);
+
     const VERSION: u32 = 3;
-    type Command = ();
-    type Reply = ();
-    type Query = ();
-    type Answer = ();
-
-    fn apply(&mut self, _: &mut Context<'_>, (): ()) {}
-
-    fn query(&self, (): ()) {}
 }
 
 #[test]

@@ -1,7 +1,6 @@
 //! `serve` restarts as a new process after a panic of its service.
 
 use std::fs;
-use std::io::Write;
 
 use paxos_tests::processes::failing::program_with;
 use paxos_tests::processes::output::run_command;
@@ -20,9 +19,9 @@ fn start(hosts: &PeerHosts) -> Process {
         std::process::Command::new("mkfifo").arg(hosts.path("secret")).status().unwrap().success()
     );
     let node = Process::start(command);
-    let mut pipe = fs::File::options().write(true).open(hosts.path("secret")).unwrap();
-    pipe.write_all(SECRET.as_bytes()).unwrap();
-    drop(pipe);
+    // This waits for the node to open the pipe.
+    let pipe = hosts.path("secret");
+    std::thread::spawn(move || fs::write(pipe, SECRET).unwrap());
     hosts.call(&["init"]);
     node
 }

@@ -41,7 +41,7 @@ fn hosts_wait_for_one_init_which_names_each_obstacle() {
         let output = hosts.run(&["incr", "hits", "--timeout", "2s"]);
         output.assert_failed(69).contains(ADVICE).then_some(())
     });
-    hosts.call(&["certs", "new", "client", "ada"]);
+    hosts.run(&["certs", "new", "client", "ada"]).assert_ok();
     let mut as_client = hosts.command(&["init"]);
     as_client.env_remove("PAXOS_SECRET").env("PAXOS_CREDENTIAL_FILE", "ada/credential");
     run_command(as_client).assert_error(77, &["only an admin"]);
@@ -181,6 +181,33 @@ fn a_service_with_a_database_is_founded_and_restored() {
     hosts.call(&["restore", "backup"]);
     let sum = hosts.call(&["select", "SELECT sum(length(n)) FROM t", "--via", "2"]);
     assert!(sum.ends_with("900001"), "{sum}");
+}
+
+#[test]
+fn hosts_with_damaged_logs_take_a_restore_once_their_folders_are_emptied() {
+    let mut hosts = PeerHosts::new("counter", 2, 2);
+    hosts.start_all(1..=2);
+    hosts.call(&["init"]);
+    hosts.call(&["incr", "hits"]);
+    hosts.call(&["backup", "backup"]);
+    hosts.kill_all();
+    for host in 1..=2 {
+        for file in fs::read_dir(hosts.folder(host).join("data")).unwrap() {
+            let path = file.unwrap().path();
+            if path.extension().is_some_and(|kind| kind == "seg") {
+                fs::write(path, [7; 8192]).unwrap();
+            }
+        }
+    }
+    hosts.start_all(1..=2);
+    for host in 1..=2 {
+        hosts.await_log(host, "this node cannot use its data");
+        hosts.await_log(host, "has damaged data");
+        fs::rename(hosts.folder(host), hosts.path(&format!("damaged-{host}"))).unwrap();
+        fs::create_dir(hosts.folder(host)).unwrap();
+    }
+    hosts.call(&["restore", "backup"]);
+    assert_eq!(hosts.call(&["incr", "hits"]), "2");
 }
 
 #[test]

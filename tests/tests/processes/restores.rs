@@ -73,7 +73,7 @@ fn tokens_and_sessions_rise_after_all_disks_have_gone_back() {
     cluster.kill_all();
     let disks = [1, 2, 3].map(|node| cluster.node_folder(node).join("data"));
     for disk in &disks {
-        copy(disk, &disk.with_extension("image"));
+        copy(disk, disk.with_extension("image"));
     }
     cluster.start_all();
     let last = grant(&cluster);

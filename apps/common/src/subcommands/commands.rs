@@ -184,9 +184,9 @@ pub enum ClusterCommand {
     Backup(BackupCommand),
     /// Create a new cluster from a backup
     ///
-    /// Run it once, while all hosts of PAXOS_PEERS wait with empty folders. It sends them the state,
-    /// and returns when the cluster takes commands. If a cluster exists, it changes nothing, and
-    /// exits with 78.
+    /// Run it once, while all hosts of PAXOS_PEERS wait with empty folders. It sends them the
+    /// state, and returns when the cluster takes commands. If a cluster exists, it changes nothing,
+    /// and exits with 78.
     ///
     /// With --nodes, it writes the files of a cluster with new certificates instead. Its addresses
     /// must not be in use.

@@ -62,8 +62,8 @@ pub(super) async fn obey(
 /// The quorums of a new cluster.
 pub(super) fn quorum_options(settings: &MergedSettings) -> ExtendedInitOptions {
     ExtendedInitOptions {
-        phase1: settings.shared.phase1,
-        phase2: settings.shared.phase2,
+        phase1: settings.shared.founding.phase1,
+        phase2: settings.shared.founding.phase2,
         ..ExtendedInitOptions::default()
     }
 }
@@ -99,7 +99,7 @@ async fn found(
         backup = Some((former, file));
     }
     let id = ClusterId(u128::from(host.draw()?) << 64 | u128::from(host.draw()?));
-    let overrides_lease = settings.shared.lease.is_some();
+    let overrides_lease = settings.shared.founding.lease.is_some();
     let founding = Founding {
         id,
         cluster: NewCluster { genesis, overrides_lease, clock: host.clock.clone() },
@@ -110,7 +110,7 @@ async fn found(
     // The thread keeps the claim, so that nothing removes the folder while it writes.
     let work = move || prepare(founding, staging.path()).map(|warning| (staging, warning));
     // The endpoint must answer during a long restore.
-    let (staging, warning) = if host.is_real { in_thread(work).await?? } else { work()? };
+    let (staging, warning) = if host.is_real { call_service(work).await?? } else { work()? };
 
     // The upload may have taken hours, so only the state of the hosts after it counts.
     let terms = FoundingTerms { agreed: &agreed, has_backup: order.order.backup_of.is_some() };
@@ -123,7 +123,7 @@ async fn found(
     Ok((id, warning))
 }
 
-/// Two commands at once reach the same host only if no other one takes an order.
+/// Only the first host takes an order, so two commands at once cannot both succeed.
 fn check_order(host: &PeerHost, own: &FormationTerms, order: &FoundingOrder) -> Result<(), String> {
     let address = &host.address;
     if order.peers != own.peers || order.service != own.service {
@@ -142,7 +142,8 @@ fn check_order(host: &PeerHost, own: &FormationTerms, order: &FoundingOrder) -> 
 /// fit a later, longer list.
 fn genesis(host: &PeerHost, settings: &MergedSettings) -> Result<Membership, StartError> {
     let preset = &host.config.preset;
-    let preset = Preset { lease: settings.shared.lease.or(preset.lease), ..preset.clone() };
+    let preset =
+        Preset { lease: settings.shared.founding.lease.or(preset.lease), ..preset.clone() };
     let options =
         InitOptions { preset, ..InitOptions::new("", host.config.peers.addresses().to_vec()) };
     let voters = options.membership().and_then(|voters| quorum_options(settings).apply(voters));
@@ -175,7 +176,8 @@ async fn confirm_all_empty(
     Err(Refusal { reason, exit_code: 75 })
 }
 
-async fn in_thread<T: Send + 'static>(
+/// Runs work that calls the service, on a thread with the stack that the service has in a node.
+async fn call_service<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, StartError> {
     let (sender, result) = oneshot::channel();

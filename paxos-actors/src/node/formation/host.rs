@@ -19,7 +19,7 @@ use super::config::PeerConfig;
 use super::folder::NodeFolder;
 use super::founding::Founder;
 use crate::config::cluster_file::ClusterFile;
-use crate::config::listen_address::{NodeAddresses, own_entries};
+use crate::config::listen_address::{HostAddresses, own_entries};
 use crate::config::merged_settings::{MergedSettings, SettingsSources};
 use crate::config::start_error::StartError;
 use crate::database::Opener;
@@ -104,7 +104,7 @@ impl PeerHost {
     ) -> Result<SocketAddr, StartError> {
         let mut peers = self.config.peers.addresses().to_vec();
         peers.retain(|peer| !self.is_own(peer));
-        let addresses = NodeAddresses { own: self.address.clone(), peers };
+        let addresses = HostAddresses { own: self.address.clone(), peers };
         if !self.is_real {
             return bind.map_or_else(|| addresses.choose(false), Ok);
         }

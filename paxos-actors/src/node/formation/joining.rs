@@ -13,7 +13,7 @@ use crate::config::start_error::StartError;
 use crate::node::rejoin::Setback;
 
 /// The node as which a host at `address` may rejoin, or the reason why it waits. `former` is the
-/// node whose data the host has had in this process.
+/// node whose data the host has, or has had in this process.
 ///
 /// Invariant: a host rejoins only as a node that the members dial at its port. No member dials a
 /// stranger, or a clone whose entry leads to another machine.

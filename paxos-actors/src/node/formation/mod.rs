@@ -40,14 +40,14 @@ use crate::log::{DataIdentity, DirectoryLock};
 const LOG_TARGET: &str = "paxos_actors::formation";
 
 /// Gets each reason for waiting, and a certificate with which to tell it over HTTPS.
-pub(super) type WaitReport =
+pub(super) type HostReport =
     Arc<dyn Fn(&Credentials, &str) -> Result<(), StartError> + Send + Sync>;
 
 /// The way of one host to a data directory, before each run of its node.
 pub(super) struct Formation {
     host: Arc<PeerHost>,
-    /// The ids of the last run. The handle of the node has them too, so they never change.
-    ids: Option<(ClusterId, NodeId)>,
+    /// The ids of the node, once it has run. Its handle has them too, so they never change.
+    pub(super) ids: Option<(ClusterId, NodeId)>,
 }
 
 /// A node that has a data directory.
@@ -73,10 +73,10 @@ impl Formation {
     /// # Errors
     /// If the folder or the cluster needs an operator.
     pub(super) async fn run(
-        &mut self,
+        &self,
         bind: SocketAddr,
         mut damage: Option<StartError>,
-        on_wait: WaitReport,
+        on_wait: HostReport,
     ) -> Result<FormedNode, StartError> {
         let folder = &self.host.folder;
         let damaged_identity = folder.identity_bytes();
@@ -87,9 +87,13 @@ impl Formation {
             if folder.identity_bytes() != damaged_identity {
                 damage = None;
             }
+            let mut own_ids = self.ids;
             let loss = match folder.content()? {
                 FolderContent::Data(identity) if damage.is_none() => break identity,
-                FolderContent::Data(_) => None,
+                FolderContent::Data(identity) => {
+                    own_ids = Some((identity.cluster, identity.node));
+                    None
+                }
                 // The operator wants to examine damaged files, so the node ends with the reason.
                 FolderContent::Lost(loss) if !folder.is_empty() && !self.host.rejoins()? => {
                     return Err(loss);
@@ -109,10 +113,15 @@ impl Formation {
                         let loss = first_sentence(loss);
                         tracing::warn!(target: LOG_TARGET, %loss, "this node cannot use its data");
                     }
-                    none.insert(WaitingNode::new(self.host(), bind, self.ids, on_wait.clone())?)
+                    none.insert(WaitingNode::new(
+                        self.host(),
+                        bind,
+                        self.ids.is_some(),
+                        on_wait.clone(),
+                    )?)
                 }
             };
-            match node.step(loss).await {
+            match node.step(loss, own_ids).await {
                 Ok(()) => has_new_data = true,
                 Err(Setback::Fatal(error)) => return Err(error),
                 Err(Setback::Wait(why)) => node.wait(why).await?,
@@ -131,7 +140,7 @@ impl Formation {
 
     /// Invariant: a node with data takes its ids from that data.
     fn continue_as(
-        &mut self,
+        &self,
         identity: &DataIdentity,
         settings: &MergedSettings,
     ) -> Result<NodeConfig, StartError> {
@@ -144,7 +153,7 @@ impl Formation {
                  correct the variable or the path"
             )));
         }
-        if *self.ids.get_or_insert((*cluster, *node)) != (*cluster, *node) {
+        if self.ids.is_some_and(|ids| ids != (*cluster, *node)) {
             return Err(StartError::Peers(format!(
                 "{data} now has the data of another node: check its volume, and start again"
             )));

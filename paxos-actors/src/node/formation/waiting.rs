@@ -10,14 +10,14 @@ use paxos_core::{ClusterId, NodeId};
 use paxos_net::Credentials;
 use paxos_net::internal::{
     ClusterSearch, Discovery, FoundMember, FoundingStance, IncomingOrder, MemberDials, PeerAnswer,
-    PeerAnswers, WaitingEndpoint, WaitingPeer, describe_silence,
+    PeerAnswers, SeveralClusters, WaitingEndpoint, WaitingPeer, describe_silence,
 };
 use paxos_net::wire::PeerList;
 use tokio::time::sleep;
 
 use super::host::{PeerHost, addresses_of};
 use super::survey::FoundingTerms;
-use super::{LOG_TARGET, WaitReport, founder, joining};
+use super::{HostReport, LOG_TARGET, founder, joining};
 use crate::config::start_error::StartError;
 use crate::node::rejoin::{Rejoin, Setback, warn_of};
 
@@ -34,8 +34,8 @@ const ASKING: &str = "this host asks its peers for their cluster";
 pub(super) struct WaitingNode {
     host: Arc<PeerHost>,
     bind: SocketAddr,
-    /// The ids with which the node has run in this process.
-    former: Option<(ClusterId, NodeId)>,
+    /// The last warning about several clusters.
+    warned: Option<SeveralClusters>,
     credentials: Credentials,
     discovery: Discovery,
     /// `None` while the node asks for a life, for which its port must be free.
@@ -43,12 +43,14 @@ pub(super) struct WaitingNode {
     /// The order that has ended the last pause.
     order: Option<IncomingOrder>,
     stance: Arc<Stance>,
-    on_wait: WaitReport,
+    on_wait: HostReport,
 }
 
 /// What the node tells its peers. It uses the same for its own decision.
 struct Stance {
     host: Arc<PeerHost>,
+    /// Whether the node has run in this process, so that it cannot become another one.
+    has_run: bool,
     /// Only the endpoint writes them.
     dials: MemberDials,
     /// Only the waiting node writes it.
@@ -59,18 +61,23 @@ impl WaitingNode {
     pub(super) fn new(
         host: Arc<PeerHost>,
         bind: SocketAddr,
-        former: Option<(ClusterId, NodeId)>,
-        on_wait: WaitReport,
+        has_run: bool,
+        on_wait: HostReport,
     ) -> Result<Self, StartError> {
         let credentials = host.waiting_credentials()?;
         on_wait(&credentials, ASKING)?;
         let discovery = Discovery::new(&host.admin()?, &host.network);
         let reason = Mutex::new(ASKING.to_owned());
         Ok(WaitingNode {
-            stance: Arc::new(Stance { host: host.clone(), dials: MemberDials::default(), reason }),
+            stance: Arc::new(Stance {
+                host: host.clone(),
+                has_run,
+                dials: MemberDials::default(),
+                reason,
+            }),
             host,
             bind,
-            former,
+            warned: None,
             credentials,
             discovery: discovery.map_err(StartError::lacks("client"))?,
             endpoint: None,
@@ -80,8 +87,13 @@ impl WaitingNode {
     }
 
     /// Obeys an order, or asks all peers once and acts on their answers. After `Ok`, the node has a
-    /// data directory. `loss` says why it has none, unless its volume is missing.
-    pub(super) async fn step(&mut self, loss: Option<&StartError>) -> Result<(), Setback> {
+    /// data directory. `loss` says why it has none, unless its volume is missing. `own_ids` are
+    /// those of its damaged data, or of its last run.
+    pub(super) async fn step(
+        &mut self,
+        loss: Option<&StartError>,
+        own_ids: Option<(ClusterId, NodeId)>,
+    ) -> Result<(), Setback> {
         if let Some(order) = self.order.take() {
             return self.obey(order).await;
         }
@@ -91,7 +103,7 @@ impl WaitingNode {
                 missing.map_or(ASKING.into(), |why| format!("this host {why}")),
             ));
         };
-        let cluster = self.only_cluster()?;
+        let cluster = self.only_cluster(own_ids.map(|(cluster, _)| cluster))?;
         self.open_endpoint()?;
         let endpoint = self.endpoint.as_mut().expect("it was just opened");
         let search = tokio::select! {
@@ -100,7 +112,16 @@ impl WaitingNode {
             search = self.stance.search(&self.discovery, cluster) => search,
         };
         match search.found {
-            Ok(Some(found)) => self.join(&found, &search.answers, loss).await,
+            Ok(Some(found)) => {
+                if let Some(several) = search.several.filter(|_| cluster.is_none())
+                    && self.warned.as_ref() != Some(&several)
+                {
+                    let chosen = found.cluster;
+                    tracing::warn!(target: LOG_TARGET, "{several}. Most peers are in {chosen}");
+                    self.warned = Some(several);
+                }
+                self.join(&found, &search.answers, loss, own_ids.map(|(_, node)| node)).await
+            }
             Ok(None) => Err(Setback::Wait(self.describe_absence(&search.answers)?)),
             Err(several) => Err(Setback::Wait(format!(
                 "{several}. Stop all but one, or choose one with PAXOS_CLUSTER_ID"
@@ -176,8 +197,8 @@ impl WaitingNode {
     }
 
     /// The cluster that this host may join; `None` if it may join any.
-    fn only_cluster(&self) -> Result<Option<ClusterId>, Setback> {
-        let named = self.host.folder.named_cluster()?.or(self.former.map(|(cluster, _)| cluster));
+    fn only_cluster(&self, own: Option<ClusterId>) -> Result<Option<ClusterId>, Setback> {
+        let named = self.host.folder.named_cluster()?.or(own);
         match (self.host.config.cluster, named) {
             (Some(pinned), Some(named)) if pinned != named => Err(Setback::Wait(format!(
                 "PAXOS_CLUSTER_ID is {pinned}, but this host has been a member of cluster {named}: \
@@ -233,12 +254,12 @@ impl WaitingNode {
         found: &FoundMember,
         answers: &PeerAnswers,
         loss: &StartError,
+        former: Option<NodeId>,
     ) -> Result<(), Setback> {
         let host = self.host.clone();
         let cluster = found.cluster;
         host.service.check_runs(&found.service, 1)?;
         let dials = self.stance.dials.recent();
-        let former = self.former.map(|(_, node)| node);
         let node = joining::dialled_node(found, answers, &dials, &host.address, former);
         let node = node.map_err(Setback::Wait)?;
 
@@ -265,7 +286,7 @@ impl WaitingNode {
         let on_wait = self.on_wait.clone();
         let credentials = self.credentials.clone();
         let on_wait = Box::new(move |why: &str| on_wait(&credentials, why));
-        let mut rejoin = Rejoin::with(config, host.folder.data.clone(), host.service, on_wait);
+        let mut rejoin = Rejoin::new(config, host.folder.data.clone(), host.service, on_wait);
         rejoin.is_dialled = true;
         rejoin.try_once(loss).await?;
         tracing::info!(target: LOG_TARGET, "joins cluster {cluster} as node {}", node.0);
@@ -326,6 +347,11 @@ impl Stance {
                 ));
             }
             Err(error) => return Some(format!("has a cluster file that it cannot read: {error}")),
+        }
+        if self.has_run {
+            return Some(
+                "has run as a member in this process: restart it to start over".to_owned(),
+            );
         }
         let dial = self.dials.recent().into_iter().next()?;
         Some(format!(

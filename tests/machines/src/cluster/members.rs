@@ -2,13 +2,17 @@
 
 use std::fs;
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 
+use paxos_actors::clock::Clock;
+use paxos_actors::internal::Surroundings;
 use paxos_actors::log::{Directory, Log, MemoryDisk};
 use paxos_actors::{NodeConfig, StartError};
 use paxos_core::{MemberRole, NodeId};
+use paxos_net::authority::KeyKind;
 use paxos_net::{Entropy, Network};
+use tokio::sync::mpsc;
 
 use super::{Machine, VirtualCluster, node_address};
 use crate::credentials::{self, CLUSTER};
@@ -27,12 +31,12 @@ impl VirtualCluster {
         Ok(())
     }
 
-    /// Runs the rejoin of the product for a process of `node` that finds this empty or damaged
+    /// Runs the loop of the product for a process of `node` that finds this empty or damaged
     /// disk. Returns the disk of the new life. If the node is running, that process has another
     /// host. Its data directory is a real, temporary folder.
     ///
     /// # Errors
-    /// If the process exits, or if its disk is intact.
+    /// If the process exits without a life.
     ///
     /// # Panics
     /// If there is no such node.
@@ -45,24 +49,35 @@ impl VirtualCluster {
         self.trace.action(&node.to_string(), &"rejoin", || "asks for a new life".to_owned());
         let address = if self.runs(node) { address_of_spare(node) } else { address_of(node) };
         let host = self.switch.host(address);
-        let mut config = NodeConfig::new(self.nodes[&node].file.clone(), node, PathBuf::new());
-        config.network = Network {
+        let file = self.nodes[&node].file.clone();
+        let clock = Clock::Runtime(self.nodes[&node].clock.clone());
+        let network = Network {
             sockets: Arc::new(host.clone()),
             entropy: Entropy::seeded(self.random.draw()),
         };
-        let new_rejoin = self.spec.rejoin;
+        let start = self.spec.rejoin;
         async move {
             let folder = tempfile::tempdir().map_err(|error| error.to_string())?;
-            let data = folder.path().join("data");
-            write_files(&lost, &data).map_err(|error| error.to_string())?;
-            let opened =
-                Log::open(Box::new(lost.shared()), CLUSTER, node, config.cluster.log.clone());
-            let loss = StartError::Open(opened.err().ok_or("the disk is intact")?);
-            let credentials = credentials::of_node(node);
-            let mut rejoin = new_rejoin(config, credentials, data.clone(), Box::new(on_wait));
-            while !rejoin.attempt(&loss).await.map_err(|error| error.to_string())? {}
+            credentials::save(node, folder.path()).map_err(|error| error.to_string())?;
+            write_files(&lost, &folder.path().join("data")).map_err(|error| error.to_string())?;
+            let options = file.log.clone();
+            let (opened, mut new_life) = mpsc::unbounded_channel();
+            // The caller decides when and where the new life runs, so the loop ends with its disk.
+            let open = move |_: &Path, data: &Path| {
+                let disk = read_log_files(data).expect("the temporary folder is readable");
+                Log::open(Box::new(disk.clone().shared()), CLUSTER, node, options.clone())?;
+                opened.send(disk).ok();
+                Err(StartError::Rejoin("it has its new life".to_owned()))
+            };
+            let keys = KeyKind::Ed25519;
+            let surroundings =
+                Surroundings { clock, network, keys, is_real: false, open: Box::new(open) };
+            let config = NodeConfig::new(file, node, folder.path().to_owned());
+            let ended = start(surroundings, config, Box::new(on_wait)).await;
             host.disconnect();
-            read_log_files(&data).map_err(|error| error.to_string())
+            new_life
+                .try_recv()
+                .map_err(|_| ended.err().map(|why| why.to_string()).unwrap_or_default())
         }
     }
 

@@ -1,13 +1,13 @@
 //! The machines and the configuration of a cluster.
 
-use std::path::PathBuf;
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use paxos_actors::internal::{Rejoin, Surroundings, spawn_in};
+use futures_util::future::LocalBoxFuture;
+use paxos_actors::internal::{Surroundings, spawn_in};
 use paxos_actors::{ClusterFile, NodeBuilder, NodeConfig, NodeHandle, NodeSettings, StartError};
 use paxos_core::{Membership, NodeId, StateMachine};
-use paxos_net::{ClientConfig, Credentials};
+use paxos_net::ClientConfig;
 
 use crate::credentials::CLUSTER;
 use crate::switch::address_of;
@@ -21,6 +21,9 @@ const SEGMENT_BYTES: u64 = 64 << 10;
 /// Receives each reason for which a node waits to rejoin.
 type WaitReport = Box<dyn Fn(&str) + Send + Sync>;
 
+/// The start of a node that may wait for a new life.
+type Starting = LocalBoxFuture<'static, Result<NodeHandle, StartError>>;
+
 /// The machines and the configuration of a cluster.
 #[derive(Clone, Debug)]
 pub struct ClusterSpec {
@@ -32,8 +35,8 @@ pub struct ClusterSpec {
     pub settings: NodeSettings,
     /// Starts the loop of a node of the service. Its data directory is its folder.
     pub start: fn(Surroundings, NodeConfig, NodeSettings) -> Result<NodeHandle, StartError>,
-    /// Prepares the rejoin of a node of the service.
-    pub rejoin: fn(NodeConfig, Credentials, PathBuf, WaitReport) -> Rejoin,
+    /// Starts the loop of a node of the service that may rejoin.
+    pub rejoin: fn(Surroundings, NodeConfig, WaitReport) -> Starting,
     /// Whether the service has a database. Each machine then has a real, temporary folder for it.
     pub has_database: bool,
     /// Whether the cluster begins with the formats of release 056cc99, and upgrades itself.
@@ -67,7 +70,10 @@ impl ClusterSpec {
                 let started = spawn_in(node, surroundings).now_or_never();
                 started.expect("a node with a cluster file starts or fails at once")
             },
-            rejoin: Rejoin::new::<S>,
+            rejoin: |surroundings, config, on_wait| {
+                let node = NodeBuilder::<S>::from(config).rejoin().on_rejoin_wait(on_wait);
+                Box::pin(spawn_in(node, surroundings))
+            },
             has_database: S::default().external_state().is_some(),
             upgrades: false,
             sync_min: Duration::ZERO,

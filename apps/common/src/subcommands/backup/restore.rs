@@ -93,8 +93,8 @@ enum StateOrigin {
 }
 
 impl RestoreCommand {
-    /// Founds a cluster with the state of the backup on the waiting hosts. With `--nodes`, it creates
-    /// the files of one, with the default settings of its service.
+    /// Founds a cluster with the state of the backup on the waiting hosts. With `--nodes`, it
+    /// creates the files of one, with the default settings of its service.
     ///
     /// # Errors
     /// If the backup is damaged, if a process answers at one of the addresses, or if the folder
