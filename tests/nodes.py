@@ -187,7 +187,7 @@ class Cluster:
     def arrange(self, binary: Path | str, folder: Path, addresses: list[str], http: bool) -> None:
         """Chooses the places of the nodes, and creates nothing."""
         self.binary, self.folder = str(Path(binary).resolve()), folder
-        self.addresses = addresses
+        self.addresses, self.file = addresses, folder / "cluster.toml"
         self.nodes = range(1, len(addresses) + 1)
         self.http = dict(zip(self.nodes, self.addresses)) if http else {}
         self.running = {}
@@ -221,6 +221,11 @@ class Cluster:
         """The command line of a client command."""
         # Without the option, `bench` and `torture` would start their own nodes.
         return self.program(*words, "--cluster", "peers")
+
+    def without_search(self, *words: str) -> list[str]:
+        """A client command that knows the nodes from a file. With a list of peers, it would exit if
+        no node answers within its first timeout."""
+        return [self.binary, *words, "--cluster", str(self.file)]
 
     def serve(self, node, wrapper=()):
         """Starts a node without waiting for it. `wrapper` is a command that runs the node, such as
@@ -270,6 +275,9 @@ class Cluster:
             output_of(self.program("init"), "init")
         except Failed as failed:
             raise Failed("\n".join([*map(self.log_tail, self.running), str(failed)])) from None
+        shutil.copy(self.node_folders[1] / "cluster.toml", self.file)
+        line = ["env", f"--chdir={self.folder}", *self.program("certs", "new", "client", "client")]
+        output_of(line, "certs new")
 
     def require_same_life(self, *nodes: int) -> None:
         """A node that rejoins gets all data from its peers, so no client would notice its loss."""
@@ -332,7 +340,8 @@ class Cluster:
 
     def status(self):
         """The output of `status`, also if no node answers in time."""
-        return json.loads(self.run("status", "-o", "json", codes=(0, NO_ANSWER)))
+        line = self.without_search("status", "-o", "json")
+        return json.loads(output_of(line, "status", codes=(0, NO_ANSWER)))
 
     def leader(self):
         """Waits until there is a leader, and returns it."""
@@ -376,7 +385,6 @@ class FileCluster(Cluster):
         """`last_is` is an option of `init` that gives the last node another role, such as
         --witnesses. `addresses` replace the free ones on loopback."""
         self.arrange(binary, folder, addresses or free_addresses(nodes), http)
-        self.file = folder / "cluster.toml"
         self.as_admin = ["--identity", str(folder / "admin")]
         voters = self.addresses[:-1] if last_is else self.addresses
         line = self.program("init", "--nodes", ",".join(voters), "--dir", str(folder))
@@ -397,7 +405,7 @@ class FileCluster(Cluster):
         return self.command(*words, "--node", str(node), "--identity", str(self.node_folders[node]))
 
     def command(self, *words):
-        return self.program(*words, "--cluster", str(self.file))
+        return self.without_search(*words)
 
     def found_once(self) -> None:
         """`init --nodes` has created the data of all nodes."""
@@ -420,7 +428,8 @@ class Torture:
         self.clients, self.ops = clients, ops
         self.history = cluster.folder / "history.jsonl"
         self.history.unlink(missing_ok=True)
-        line = cluster.command("torture", "--clients", str(clients), "--timeout", f"{timeout}s")
+        line = cluster.without_search("torture", "--clients", str(clients))
+        line += ["--timeout", f"{timeout}s"]
         line += ["--ops", str(ops)] if ops else ["--until-stdin-closes"]
         line += ["--history", str(self.history)]
         self.process = subprocess.Popen(line, stdin=subprocess.PIPE, stdout=subprocess.PIPE,
