@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use p256::ecdsa::signature::Signer as _;
@@ -16,12 +16,14 @@ use p256::pkcs8::EncodePrivateKey;
 use rcgen::{CertificateParams, Issuer, KeyPair, PublicKeyData, SerialNumber, SignatureAlgorithm};
 use ring::digest::{SHA256, digest};
 use ring::hmac;
+use rustls_pki_types::CertificateDer;
+use rustls_pki_types::pem::PemObject;
 
 use crate::pki::authority::{Authority, KeyKind, Signer, describe_authority};
 use crate::pki::certs::{self, CertsError};
 use crate::pki::credentials::{Credentials, Serial};
 use crate::pki::host_name::HostName;
-use crate::pki::identity::Identity;
+use crate::pki::identity::{Identity, IdentityRole};
 use crate::pki::leaf::{AUTHORITY_FILE, CERTIFICATE_FILE, KEY_FILE, Leaf};
 use crate::pki::revocations::SECRET_AUTHORITY;
 use crate::pki::validity::Validity;
@@ -123,6 +125,18 @@ impl SecretAuthority {
         }
         certs::replace(&folder.join(AUTHORITY_FILE), &leaf.authority, 0o644)?;
         certs::replace(&folder.join(CERTIFICATE_FILE), &leaf.certificate, 0o644)
+    }
+
+    /// A file that [`SecretAuthority::keep_current`] would replace or use, unless the folder has
+    /// the certificate of a node.
+    pub fn foreign_file(folder: &Path) -> Option<PathBuf> {
+        let certificate = CertificateDer::from_pem_file(folder.join(CERTIFICATE_FILE)).ok();
+        let identity = certificate.and_then(|der| Identity::of_certificate(&der).ok());
+        if identity.is_some_and(|identity| matches!(identity.role, IdentityRole::Peer(_))) {
+            return None;
+        }
+        let paths = [KEY_FILE, CERTIFICATE_FILE, AUTHORITY_FILE].map(|name| folder.join(name));
+        paths.into_iter().find(|path| path.exists())
     }
 
     fn own_leaf(

@@ -211,12 +211,17 @@ fn a_cluster_moves_from_the_files_of_init_to_a_secret_and_back() {
 fn a_wrong_variable_or_folder_is_named_and_founds_nothing() {
     let hosts = PeerHosts::new("counter", 2, 2);
     hosts.run(&["init", "--nodes", "h1:7400", "--dir", "of-init"]).assert_ok();
+    let of_web_server = hosts.path("web-server");
+    fs::create_dir(&of_web_server).unwrap();
+    fs::write(of_web_server.join("key.pem"), "its only copy").unwrap();
     for (name, value, text) in [
         ("PAXOS_SECRET", "", "openssl rand -hex 32"),
         ("PAXOS_SECRET", "hunter2", "64 hexadecimal digits"),
         ("PAXOS_PEERS", "h1,h2", "host:port"),
         ("PAXOS_ADDRESS", "", "are all on this host"),
         ("PAXOS_DIR", "of-init", "no node has generated"),
+        ("PAXOS_DIR", "of-init/admin", "no node has generated of-init/admin/key.pem"),
+        ("PAXOS_DIR", "web-server", "no node has generated web-server/key.pem"),
         ("PAXOS_DIR", "of-init/node-1/data", "is a data directory"),
         ("PAXOS_DATA_DIR", "host-1", "the same folder as PAXOS_DIR"),
         ("PAXOS_REJOIN", "perhaps", "true"),

@@ -7,6 +7,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use paxos_core::ClusterId;
+use paxos_net::internal::SecretAuthority;
 
 use super::founding::STAGING;
 use crate::config::cluster_file::ClusterFile;
@@ -133,6 +134,15 @@ impl NodeFolder {
                 "PAXOS_DIR: no node has generated {}. Name the folder of one node, or move that \
                  file away and put its settings into PAXOS_SETTINGS",
                 file.display()
+            )));
+        }
+        if !file.exists()
+            && let Some(foreign) = SecretAuthority::foreign_file(&self.path)
+        {
+            return Err(StartError::Peers(format!(
+                "PAXOS_DIR: no node has generated {}. Name the folder of one node, or move that \
+                 file away",
+                foreign.display()
             )));
         }
         let real_path = |path| fs::canonicalize(path).ok();

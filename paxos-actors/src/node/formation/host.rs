@@ -140,14 +140,15 @@ impl PeerHost {
         NodeConfig { network, ..NodeConfig::new(file, node, self.folder.path.clone()) }
     }
 
-    /// Writes the certificate and the cluster file of a member.
+    /// Writes the cluster file and the certificate of a member. The first one shows after a crash
+    /// that the others are the node's own.
     pub(super) fn write_files(&self, config: &NodeConfig) -> Result<(), StartError> {
+        self.folder.write_cluster_file(&config.cluster)?;
         let identity = Identity::peer(config.cluster.cluster, config.node);
         let written = self.authority.keep_current(&self.folder.path, &identity, &self.names());
         written.map_err(|error| {
             StartError::PeerFiles(format!("cannot write the certificate: {error}"))
-        })?;
-        self.folder.write_cluster_file(&config.cluster)
+        })
     }
 
     pub(super) fn terms(&self, settings: &MergedSettings) -> FormationTerms {
