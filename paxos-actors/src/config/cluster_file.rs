@@ -66,7 +66,10 @@ pub struct ClusterFile {
 #[non_exhaustive]
 pub enum ClusterFileError {
     /// The file could not be read or written.
-    #[error("{path}: {error}; choose another cluster file with --cluster, or create one with init")]
+    #[error(
+        "{path}: {error}; set PAXOS_PEERS, choose another cluster file with --cluster, or create \
+         one with init"
+    )]
     Io {
         /// The file.
         path: PathBuf,

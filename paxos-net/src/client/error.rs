@@ -76,7 +76,10 @@ pub enum ClientError {
         next: Slot,
     },
     /// The node refused the certificate of the client, or the client that of the node.
-    #[error("certificate refused: {0}; does it belong to this cluster, and is it still valid?")]
+    #[error(
+        "certificate refused: {0}; does it belong to this cluster, with the same secret or \
+         authority, and is it still valid?"
+    )]
     Certificate(String),
     /// The cluster runs another service than the client expects.
     #[error(

@@ -173,7 +173,7 @@ fn refuse_empty_credential(variables: Variables<'_>) -> Result<(), VariableError
 
 #[cfg(feature = "secret")]
 fn admin_of_secret(variables: Variables<'_>) -> Result<Credentials, VariableError> {
-    let missing = || VariableError::new("PAXOS_CREDENTIAL", "it is not set, nor is PAXOS_SECRET");
+    let missing = || VariableError::new("PAXOS_SECRET", "it is not set, nor is PAXOS_CREDENTIAL");
     let secret = crate::pki::ClusterSecret::from_variables(variables)?.ok_or_else(missing)?;
     secret.admin().map_err(|error| VariableError::new("PAXOS_SECRET", error))
 }

@@ -355,8 +355,8 @@ impl Stance {
         }
         let dial = self.dials.recent().into_iter().next()?;
         Some(format!(
-            "is dialled by {} as node {} of cluster {}. Give both the same secret, or stop that \
-             member to start over",
+            "is dialled by {} as node {} of cluster {}. Give both the same secret. To start \
+             over, stop that member, and repeat the command after 10 s",
             dial.from, dial.node.0, dial.cluster
         ))
     }
