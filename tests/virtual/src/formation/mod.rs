@@ -33,6 +33,9 @@ const COMPLETION_TIME: Duration = Duration::from_secs(120);
 /// If they have lost too many disks, the operator follows a remedy that they name for this long.
 const REMEDY_TIME: Duration = Duration::from_secs(12);
 
+/// After a power cut, a node agrees to no drop until the log has a note of its start.
+const SETTLING_TIME: Duration = Duration::from_secs(3);
+
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The parts of the reasons that tell the operator to empty all folders.
@@ -232,6 +235,7 @@ impl FormationRun {
     /// Every node fails in one command, and restarts by itself until the cluster has dropped it.
     async fn fail_in_a_command(&mut self) -> Result<(), String> {
         self.count("panics");
+        sleep(SETTLING_TIME).await;
         let runs_before: Vec<_> = self.processes().map(Process::runs).collect();
         let has_restarted = |run: &Self| {
             run.processes().zip(&runs_before).all(|(process, before)| process.runs() > *before)
