@@ -25,7 +25,7 @@ def install_released_package(host: Host) -> None:
                 sed -i 's/^Version: .*/Version: 0.5.0-1/' DEBIAN/control""")
     host.run(f"echo {DEFAULTS} >released/DEBIAN/conffiles")
     for source, target in (("environment", DEFAULTS), ("postinst", "/DEBIAN/postinst"),
-                           ("node.service", "/lib/systemd/system/paxos-counter.service")):
+                           ("node.service", "/usr/lib/systemd/system/paxos-counter.service")):
         text = released(f"apps/packaging/{source}", "0.5.0").replace("@APP@", "counter")
         host.run(f"printf %s {shlex.quote(text)} >released{target}")
     host.run("""dpkg-deb --root-owner-group -Znone --build released released.deb
