@@ -35,3 +35,10 @@ fn a_formation_under_faults_passes_and_repeats_exactly() {
     assert!(first.acknowledged > 0);
     assert_eq!(first.hash, second.hash);
 }
+
+#[test]
+fn a_founder_that_gets_a_wrong_clock_after_the_check_of_the_command_founds_nothing() {
+    let report = run_formation(1950, Printed::Nothing);
+    assert_eq!(report.violation, None);
+    assert!(report.counts.contains_key("wrong clocks"), "{:?}", report.counts);
+}

@@ -25,7 +25,7 @@ use crate::runtime::clock::Clock;
 
 /// The most by which the clock of a host may differ from that of the command. The first slot and
 /// the first date of the cluster come from those clocks, and neither ever goes back.
-const CLOCK_DIFFERENCE_MAX: Duration = Duration::from_secs(60);
+pub(super) const CLOCK_DIFFERENCE_MAX: Duration = Duration::from_secs(60);
 
 /// The pause before the hosts are asked again.
 const RETRY_DELAY: Duration = Duration::from_millis(100);

@@ -15,6 +15,7 @@ use paxos_net::pki::VariableError;
 use tokio::sync::oneshot;
 
 use super::LOG_TARGET;
+use super::command::CLOCK_DIFFERENCE_MAX;
 use super::founding::{Founding, STAGING};
 use super::host::PeerHost;
 use super::survey::FoundingTerms;
@@ -27,6 +28,10 @@ use crate::runtime::router::STACK_BYTES;
 
 /// Two rounds suffice, unless a host restarts meanwhile.
 const ROUNDS_MAX: usize = 5;
+
+/// The command compares each clock with its own, but a host can reboot before the order arrives.
+/// Two clocks that the command has accepted differ by less than this.
+const CLOCK_SPREAD_MAX_S: u64 = 3 * CLOCK_DIFFERENCE_MAX.as_secs();
 
 /// Why an order has changed nothing.
 struct Refusal {
@@ -166,7 +171,17 @@ async fn confirm_all_empty(
                 reason: format!("{} reports: {}", host.address, describe_silence(&entry, &error)),
                 exit_code: 69,
             })?;
-            nonces.push(terms.check(&entry, &answer).map_err(Refusal::of_configuration)?.nonce);
+            let peer = terms.check(&entry, &answer).map_err(Refusal::of_configuration)?;
+            let date_s = peer.founding.as_ref().map_or(0, |founding| founding.date_s);
+            let difference_s = date_s.abs_diff(host.clock.date().as_secs());
+            if difference_s > CLOCK_SPREAD_MAX_S {
+                return Err(Refusal::of_configuration(format!(
+                    "the clocks of {} and {entry} differ by {difference_s} s: set the wrong one, \
+                     for example with NTP",
+                    host.address
+                )));
+            }
+            nonces.push(peer.nonce);
         }
         if rounds.confirm(nonces) {
             return Ok(());
