@@ -25,7 +25,7 @@ pub(super) struct MemberPlan {
     pub(super) followed_name: Option<String>,
     /// The file that a change of the members must update; `None` if the node generates its own.
     pub(super) cluster_file: Option<PathBuf>,
-    /// The host for whose formation the node has duties.
+    /// The host of a node with a list of peers. The node helps to complete its formation.
     pub(super) host: Option<Arc<PeerHost>>,
     /// Whether the data of a former life counts as damage. That needs the dial of a member, which
     /// shows that the present life does not run in the place of this node.

@@ -66,7 +66,7 @@ pub enum ClientError {
     Unreachable {
         /// How many were tried.
         total: usize,
-        /// The error of each node. The id 0 stands for listed peers whose ids are unknown.
+        /// The error of each node. The id 0 stands for listed peers with unknown ids.
         reasons: BTreeMap<NodeId, String>,
     },
     /// No node learned the necessary slots in time.

@@ -7,7 +7,8 @@ use crate::peer_hosts::PeerHosts;
 
 #[test]
 fn neither_a_client_nor_doctor_chooses_silently() {
-    let (one, other) = (PeerHosts::formed("counter"), PeerHosts::formed("counter"));
+    let one = PeerHosts::formed("counter");
+    let other = PeerHosts::formed("counter");
     assert_eq!(other.call(&["incr", "hits"]), "1");
     let run = |peers: &[&str], pin: &str, line: &[&str]| {
         let mut command = one.command(&[line, &["--timeout", "60s"]].concat());
@@ -16,7 +17,8 @@ fn neither_a_client_nor_doctor_chooses_silently() {
     };
     let lone = &*one.addresses[0];
     let majority = [lone, &other.addresses[0], &other.addresses[1]];
-    let (lone_id, other_id) = (one.cluster_id(1), other.cluster_id(1));
+    let lone_id = one.cluster_id(1);
+    let other_id = other.cluster_id(1);
 
     // A pin waits for its own cluster, however late that answers.
     assert_eq!(run(&majority, &lone_id, &["incr", "hits"]).assert_ok().trim(), "1");

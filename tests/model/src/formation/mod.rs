@@ -80,7 +80,7 @@ pub enum FormationBug {
 }
 
 impl FormationSearch {
-    /// Three hosts, whose volumes are never late.
+    /// Three hosts, with no late volumes.
     pub const THREE: Self =
         FormationSearch { name: "form-3", hosts: 3, has_damage: true, late_host: None };
 

@@ -14,7 +14,7 @@ use super::site::{RIGHT_CLOCK, Site};
 
 pub(super) struct PeerHost {
     index: usize,
-    /// The index of the host whose entry this one takes for its own.
+    /// The index of its entry in the list. A clone has that of its original.
     entry_of: usize,
     site: Rc<Site>,
     /// How far the clock of its next process is ahead of the runtime.
