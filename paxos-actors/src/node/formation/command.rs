@@ -18,14 +18,10 @@ use thiserror::Error;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::config::PeerConfig;
-use super::survey::FoundingTerms;
+use super::survey::{CLOCK_DIFFERENCE_MAX, FoundingTerms, check_clock};
 use crate::node::admin::backup::{MANIFEST, STATE};
 use crate::node::admin::manifest::BackupManifest;
 use crate::runtime::clock::Clock;
-
-/// The most by which the clock of a host may differ from that of the command. The first slot and
-/// the first date of the cluster come from those clocks, and neither ever goes back.
-pub(super) const CLOCK_DIFFERENCE_MAX: Duration = Duration::from_secs(60);
 
 /// The pause before the hosts are asked again.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
@@ -242,8 +238,8 @@ impl FoundingCommand<'_> {
                 )));
             }
             last = Some((entry, peer.nonce));
-            let date_s = peer.founding.as_ref().map_or(0, |founding| founding.date_s);
-            self.check_clock(entry, Duration::from_secs(date_s), asked).map_err(refuse)?;
+            check_clock(peer, "this machine", asked..=self.clock.date(), CLOCK_DIFFERENCE_MAX)
+                .map_err(refuse)?;
         }
 
         let mut silent = Vec::new();
@@ -262,21 +258,6 @@ impl FoundingCommand<'_> {
             });
         }
         Ok(silent)
-    }
-
-    fn check_clock(&self, entry: &str, date: Duration, asked: Duration) -> Result<(), String> {
-        let ahead = date.saturating_sub(self.clock.date());
-        let behind = asked.saturating_sub(date);
-        if ahead.max(behind) <= CLOCK_DIFFERENCE_MAX {
-            return Ok(());
-        }
-        Err(format!(
-            "the clock of {entry} is {} s {} that of this machine, and at most {} are allowed: \
-             set the wrong one, for example with NTP",
-            ahead.max(behind).as_secs(),
-            if ahead > behind { "ahead of" } else { "behind" },
-            format_duration(CLOCK_DIFFERENCE_MAX)
-        ))
     }
 
     /// Waits until every node votes, so that the next command of a script finds a healthy cluster.

@@ -5,6 +5,7 @@
 
 use std::io;
 use std::thread;
+use std::time::Duration;
 
 use paxos_core::internal::{FoundingRounds, founding_membership};
 use paxos_core::{ClusterId, Membership};
@@ -15,10 +16,9 @@ use paxos_net::pki::VariableError;
 use tokio::sync::oneshot;
 
 use super::LOG_TARGET;
-use super::command::CLOCK_DIFFERENCE_MAX;
 use super::founding::{Founding, STAGING};
 use super::host::PeerHost;
-use super::survey::FoundingTerms;
+use super::survey::{CLOCK_DIFFERENCE_MAX, FoundingTerms, check_clock};
 use crate::config::merged_settings::MergedSettings;
 use crate::config::start_error::StartError;
 use crate::log::{IDENTITY, Staging};
@@ -31,7 +31,7 @@ const ROUNDS_MAX: usize = 5;
 
 /// The command compares each clock with its own, but a host can reboot before the order arrives.
 /// Two clocks that the command has accepted differ by less than this.
-const CLOCK_SPREAD_MAX_S: u64 = 3 * CLOCK_DIFFERENCE_MAX.as_secs();
+const CLOCK_SPREAD_MAX: Duration = CLOCK_DIFFERENCE_MAX.saturating_mul(3);
 
 /// Why an order has changed nothing.
 struct Refusal {
@@ -172,15 +172,9 @@ async fn confirm_all_empty(
                 exit_code: 69,
             })?;
             let peer = terms.check(&entry, &answer).map_err(Refusal::of_configuration)?;
-            let date_s = peer.founding.as_ref().map_or(0, |founding| founding.date_s);
-            let difference_s = date_s.abs_diff(host.clock.date().as_secs());
-            if difference_s > CLOCK_SPREAD_MAX_S {
-                return Err(Refusal::of_configuration(format!(
-                    "the clocks of {} and {entry} differ by {difference_s} s: set the wrong one, \
-                     for example with NTP",
-                    host.address
-                )));
-            }
+            let date = host.clock.date();
+            check_clock(peer, &host.address, date..=date, CLOCK_SPREAD_MAX)
+                .map_err(Refusal::of_configuration)?;
             nonces.push(peer.nonce);
         }
         if rounds.confirm(nonces) {

@@ -1,8 +1,16 @@
 //! Decides from the answers of the listed hosts whether a cluster may be founded. The command
 //! checks that before it sends its order, and the founder again before it publishes.
 
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use paxos_core::format_duration;
 use paxos_net::internal::{FormationTerms, PeerAnswer, WaitingPeer};
 use paxos_net::wire::PeerList;
+
+/// The most by which the clock of a host may differ from that of the command. The first slot and
+/// the first date of the cluster come from those clocks, and neither ever goes back.
+pub(super) const CLOCK_DIFFERENCE_MAX: Duration = Duration::from_secs(60);
 
 /// What the hosts of a new cluster must fit.
 pub(super) struct FoundingTerms<'a> {
@@ -58,6 +66,30 @@ impl FoundingTerms<'_> {
             founding.obstacle.clone()
         }
     }
+}
+
+/// Refuses a host whose clock is further than `allowed` from that of `asker`. That clock showed
+/// the dates `asked` while the host answered.
+pub(super) fn check_clock(
+    peer: &WaitingPeer,
+    asker: &str,
+    asked: RangeInclusive<Duration>,
+    allowed: Duration,
+) -> Result<(), String> {
+    let date = Duration::from_secs(peer.founding.as_ref().map_or(0, |founding| founding.date_s));
+    let ahead = date.saturating_sub(*asked.end());
+    let behind = asked.start().saturating_sub(date);
+    if ahead.max(behind) <= allowed {
+        return Ok(());
+    }
+    Err(format!(
+        "the clock of {} is {} s {} that of {asker}, and at most {} are allowed: set the wrong \
+         one, for example with NTP",
+        peer.address,
+        ahead.max(behind).as_secs(),
+        if ahead > behind { "ahead of" } else { "behind" },
+        format_duration(allowed)
+    ))
 }
 
 #[cfg(test)]
