@@ -24,6 +24,9 @@ use crate::transport::dial::DialError;
 const SILENT: &str = "it fell silent with this call, which may have ended it and another node, so \
                       no further node got the call";
 
+const UNDECIDED: &str = "it died with this call, and it is not known yet whether this call or a \
+                         failing command has ended it, so no further node got the call";
+
 /// The last sighting of each node. Calls share them, because many calls are lost together and
 /// each sighting costs a handshake.
 #[derive(Default)]
@@ -78,16 +81,17 @@ impl Client {
                     losses.dismiss(index);
                     return Ok(());
                 }
-                None => {
-                    let reasons = BTreeMap::from(nodes.map(|node| (node, SILENT.to_owned())));
-                    return Err(ClientError::Unreachable { total: reasons.len(), reasons });
+                None => return Err(unreachable(nodes, SILENT)),
+            }
+            match within_moving(limit, self.has_held_slot_since(first.sent)).await {
+                Some(Ok(true)) => {
+                    *losses = Losses::default();
+                    Ok(())
                 }
+                Some(Ok(false)) => Err(ClientError::Suspected { nodes }),
+                Some(Err(closed)) => Err(closed),
+                None => Err(unreachable(nodes, UNDECIDED)),
             }
-            if within_moving(limit, self.has_held_slot_since(first.sent)).await == Some(true) {
-                *losses = Losses::default();
-                return Ok(());
-            }
-            Err(ClientError::Suspected { nodes })
         })
     }
 
@@ -119,7 +123,7 @@ impl Client {
 
     /// Waits until the leader has applied every slot that is chosen by now. A slot that ends
     /// replicas gets there only through a hold.
-    async fn has_held_slot_since(&self, moment: Instant) -> bool {
+    async fn has_held_slot_since(&self, moment: Instant) -> Result<bool, ClientError> {
         let mut first_index = None;
         while !self.inner.closed.load(Ordering::Relaxed) {
             // Each answer also names the present leader.
@@ -131,12 +135,12 @@ impl Client {
                 if let NodeState::Running { since_hold, next, .. } = sighting.state
                     && next.is_none_or(|next| next >= needed)
                 {
-                    return since_hold.is_some_and(|ago| sighting.is_after(ago, moment));
+                    return Ok(since_hold.is_some_and(|ago| sighting.is_after(ago, moment)));
                 }
             }
             sleep(RETRY_DELAY_MAX).await;
         }
-        false
+        Err(ClientError::Closed)
     }
 
     /// What a node was doing at `since` or later.
@@ -170,6 +174,12 @@ impl Client {
             Err(_) => NodeState::Unreachable,
         }
     }
+}
+
+/// The error of an inquiry that has no result at the timeout of its call.
+fn unreachable(nodes: [NodeId; 2], why: &str) -> ClientError {
+    let reasons = BTreeMap::from(nodes.map(|node| (node, why.to_owned())));
+    ClientError::Unreachable { total: reasons.len(), reasons }
 }
 
 impl Sighting {

@@ -332,6 +332,18 @@ fn a_command_that_has_passed_a_check_survives_any_deaths() {
 
 #[test]
 fn deaths_during_a_hold_are_not_blamed_on_a_call() {
+    assert_eq!(query_during_a_hold(TIMEOUT), Ok(()));
+}
+
+#[test]
+fn a_timeout_during_a_hold_is_no_verdict() {
+    let error = query_during_a_hold(3000 * MS).unwrap_err();
+    assert!(matches!(error, ClientError::Unreachable { .. }), "{error}");
+    assert!(error.to_string().contains("not known yet"), "{error}");
+}
+
+/// Two nodes die with a query. Only after 4 s can the cluster drop the command that it holds.
+fn query_during_a_hold(timeout: Duration) -> Result<(), ClientError> {
     in_virtual_time(async {
         let nodes = [1, 2, 3].map(NodeId);
         let members = Membership::of_voters(nodes.map(|node| (node, node_address(node)))).unwrap();
@@ -351,7 +363,7 @@ fn deaths_during_a_hold_are_not_blamed_on_a_call() {
         let dropped = actix_rt::spawn(async move { culprit.execute_as::<Fuse>(&true).await });
         restart_failed_nodes(&mut cluster, 4000 * MS).await;
 
-        let client = cluster.client_with_timeout(0, None, TIMEOUT).unwrap();
+        let client = cluster.client_with_timeout(0, None, timeout).unwrap();
         let answer = actix_rt::spawn(async move { query(&client).await });
         let mut striker = Striker::new(&mut cluster);
         striker.run(&[Fault::Death; 2], sleep(4000 * MS)).await;
@@ -360,8 +372,8 @@ fn deaths_during_a_hold_are_not_blamed_on_a_call() {
         start(&mut cluster, NodeId(3));
         restart_failed_nodes(&mut cluster, 4000 * MS).await;
         assert_eq!(dropped.await.unwrap(), Err(ClientError::Dropped));
-        assert_eq!(answer.await.unwrap(), Ok(()));
-    });
+        answer.await.unwrap()
+    })
 }
 
 async fn restart_failed_nodes(cluster: &mut VirtualCluster, time: Duration) {
