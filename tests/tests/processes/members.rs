@@ -143,6 +143,17 @@ fn a_change_that_needs_a_dead_node_is_refused_unless_it_is_forced() {
 }
 
 #[test]
+fn a_list_of_members_without_a_quorum_is_shown_and_fails() {
+    let mut cluster = Cluster::init();
+    cluster.start(1);
+    let output = until("the node answers", || {
+        let output = cluster.run(&["members", "list", "--timeout", "1s"]);
+        output.stdout.contains("voter").then_some(output)
+    });
+    output.assert_error(69, &["no quorum has confirmed this list"]);
+}
+
+#[test]
 fn membership_changes_need_an_admin_and_valid_arguments() {
     let cluster = Cluster::started();
     for line in [

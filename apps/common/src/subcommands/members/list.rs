@@ -7,14 +7,14 @@ use paxos_net::Client;
 use paxos_net::protocol::MembersReport;
 use serde::Serialize;
 
-use crate::cli::exit::Exit;
+use crate::cli::exit::{Exit, Fault};
 use crate::cli::options::Common;
 use crate::cli::output::Output;
 use crate::subcommands::quorums::tolerance;
 use crate::subcommands::time_limit::within;
 
-/// Minimum time to wait for a quorum before an unconfirmed membership is shown.
-const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
+/// Minimum time to wait for the present lease, before that of a single node is shown.
+const LEASE_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Serialize)]
 struct Listed {
@@ -38,20 +38,18 @@ struct ListedMember {
     votes: u64,
 }
 
-/// Shows the newest membership.
+/// Shows the newest membership. Without a quorum, it shows that of one node, and fails.
 pub(super) fn run(common: &Common, output: &Output) -> anyhow::Result<Exit> {
     let (listed, quorums, knows_lease) = common.with_client(async |client| {
         let confirm = async {
             let index = client.read_index().await?;
             client.members_at(index).await
         };
-        let (confirmed, lease) = tokio::join!(
-            within(client, CONFIRM_TIMEOUT, confirm),
-            within(client, CONFIRM_TIMEOUT, client.lease())
-        );
+        let (confirmed, lease) =
+            tokio::join!(confirm, within(client, LEASE_TIMEOUT, client.lease()));
         let (report, confirmed) = match confirmed {
-            Some(Ok(report)) => (report, true),
-            _ => (client.members().await?, false),
+            Ok(report) => (report, true),
+            Err(_) => (client.members().await?, false),
         };
         let lease = match lease {
             Some(Ok(lease)) => Some(lease.length),
@@ -65,8 +63,10 @@ pub(super) fn run(common: &Common, output: &Output) -> anyhow::Result<Exit> {
         output.message(line);
     }
     if !listed.confirmed {
-        output.message("warning: not confirmed by a quorum: a newer membership may be in effect");
-    } else if !knows_lease {
+        let text = "no quorum has confirmed this list: a newer membership may be in effect";
+        return Err(Fault::new(Exit::NoQuorum, text).into());
+    }
+    if !knows_lease {
         output.message("warning: the lease is the initial one: a witness knows no other");
     }
     Ok(Exit::Done)
