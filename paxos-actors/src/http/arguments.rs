@@ -14,7 +14,7 @@ use serde::de::{DeserializeOwned, Deserializer};
 
 use super::input::InputTree;
 use super::methods::PathMethods;
-use super::{HttpError, body, headers};
+use super::{HttpError, body, headers, long_integers};
 
 /// Libraries add this parameter to get past caches.
 const CACHE_BUSTER: &str = "_";
@@ -105,6 +105,21 @@ fn decode_json<T: DeserializeOwned>(
     json: &[u8],
     is_strict: bool,
 ) -> Result<T, HttpError> {
+    // A type that also accepts the long integers as floats would round them.
+    if let Some(floats) = long_integers::as_floats(json)
+        && decode_rounding::<T>(part, &floats, is_strict).is_ok()
+    {
+        let why = "an integer beyond 64 bits would be rounded: send a string, or a float with .0";
+        return Err(invalid(part, why));
+    }
+    decode_rounding(part, json, is_strict)
+}
+
+fn decode_rounding<T: DeserializeOwned>(
+    part: &str,
+    json: &[u8],
+    is_strict: bool,
+) -> Result<T, HttpError> {
     let mut parser = serde_json::Deserializer::from_slice(json);
     let mut unknown = None;
     let value = serde_ignored::deserialize(&mut parser, |path| {
@@ -136,8 +151,10 @@ fn merged<T: DeserializeOwned>(request: &HttpRequest) -> Result<T, HttpError> {
     }
 }
 
+/// The tree would round a long integer.
 fn fits_tree(json: &[u8]) -> bool {
     json.iter().filter(|byte| b",[{".contains(byte)).count() <= TREE_VALUES_MAX
+        && long_integers::as_floats(json).is_none()
 }
 
 fn has_json_type(request: &HttpRequest) -> bool {

@@ -1,12 +1,13 @@
-//! Gives every map a JSON form. JSON has only texts as keys, so a key such as a tuple or a struct
-//! becomes a text that contains its JSON.
+//! Gives every map and every float a JSON form. JSON has only texts as keys, so a key such as a
+//! tuple or a struct becomes a text that contains its JSON.
 
 use std::io;
 
 use serde::ser::{self, Error, Serialize, SerializeMap, Serializer};
 
 /// The JSON of a value, as the HTTP interface sends it. If JSON has no form for the key of a map,
-/// the key is a text with its JSON: `{"[1,2]":true}`.
+/// the key is a text with its JSON: `{"[1,2]":true}`. A float that JSON lacks is one of the texts
+/// `"NaN"`, `"Infinity"` and `"-Infinity"`.
 ///
 /// # Errors
 /// If the `Serialize` implementation of the value fails.
@@ -61,12 +62,30 @@ impl<S: Serializer> Serializer for TextKeys<S> {
     plain! {
         serialize_i8(value: i8) serialize_i16(value: i16) serialize_i32(value: i32)
         serialize_u8(value: u8) serialize_u16(value: u16) serialize_u32(value: u32)
-        serialize_i64(value: i64) serialize_i128(value: i128) serialize_f32(value: f32)
-        serialize_u64(value: u64) serialize_u128(value: u128) serialize_f64(value: f64)
+        serialize_i64(value: i64) serialize_i128(value: i128)
+        serialize_u64(value: u64) serialize_u128(value: u128)
         serialize_bool(value: bool) serialize_char(value: char) serialize_str(value: &str)
         serialize_bytes(value: &[u8]) serialize_none() serialize_unit()
         serialize_unit_struct(name: Name)
         serialize_unit_variant(name: Name, index: u32, variant: Name)
+    }
+
+    fn serialize_f32(self, value: f32) -> Result<S::Ok, S::Error> {
+        if value.is_finite() {
+            self.0.serialize_f32(value)
+        } else {
+            self.serialize_f64(value.into())
+        }
+    }
+
+    /// serde_json would write `null`, which looks like a missing value.
+    fn serialize_f64(self, value: f64) -> Result<S::Ok, S::Error> {
+        match value {
+            f64::INFINITY => self.0.serialize_str("Infinity"),
+            f64::NEG_INFINITY => self.0.serialize_str("-Infinity"),
+            _ if value.is_nan() => self.0.serialize_str("NaN"),
+            _ => self.0.serialize_f64(value),
+        }
     }
 
     with_value! {

@@ -81,7 +81,8 @@ mod tests {
     fn every_form_becomes_an_object() {
         assert_fields(u128::MAX, &format!(r#","value":{}"#, u128::MAX));
         assert_fields(-0.5, r#","value":-0.5"#);
-        assert_fields(f64::NAN, r#","value":null"#);
+        assert_fields(f64::NAN, r#","value":"NaN""#);
+        assert_fields((f32::INFINITY, f64::NEG_INFINITY), r#","value":["Infinity","-Infinity"]"#);
         assert_fields(Some(true), r#","value":true"#);
         assert_fields("{\n", r#","value":"{\n""#);
         assert_fields((1, 'a'), r#","value":[1,"a"]"#);

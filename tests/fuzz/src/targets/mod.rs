@@ -16,6 +16,7 @@ use counter::Counters;
 use leadership_traces::Trace;
 use lock::LockService;
 use parking_lot::Mutex;
+use paxos_actors::http::parse_json;
 use paxos_actors::internal::{reprint_event_id, tokens_in};
 use paxos_actors::log::{
     DataIdentity, Log, LogOptions, MemoryDisk, OpenError, SnapshotContent, Snapshots, format,
@@ -54,7 +55,7 @@ const SNAPSHOT: &str = "snapshot-00000000000000000009.snap";
 pub type Target = fn(&[u8]) -> bool;
 
 /// All targets, by the names of their programs and of their folders in the corpus.
-pub const TARGETS: [(&str, Target); 19] = [
+pub const TARGETS: [(&str, Target); 20] = [
     ("backup_log", backup_log),
     ("client_frames", client_frames),
     ("cluster_file", cluster_file),
@@ -65,6 +66,7 @@ pub const TARGETS: [(&str, Target); 19] = [
     ("formation", formation::parse),
     ("heartbeat_trace", heartbeat_trace),
     ("hellos", hellos),
+    ("json_input", json_input),
     ("log", log),
     ("old_state", old_state),
     ("peer_frames", peer_frames),
@@ -299,6 +301,14 @@ pub fn public_url(input: &[u8]) -> bool {
 pub fn event_id(input: &[u8]) -> bool {
     let Some(printed) = reprint_event_id(&String::from_utf8_lossy(input)) else { return false };
     assert_eq!(reprint_event_id(&printed), Some(printed));
+    true
+}
+
+/// The JSON of a request or a command line. If it is accepted, it means what it means to serde.
+pub fn json_input(input: &[u8]) -> bool {
+    let text = String::from_utf8_lossy(input);
+    let Ok(value) = parse_json::<serde_json::Value>("input", &text) else { return false };
+    assert_eq!(serde_json::from_str(text.trim_start_matches('\u{feff}')).ok(), Some(value));
     true
 }
 

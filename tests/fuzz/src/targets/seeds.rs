@@ -102,6 +102,7 @@ pub fn of(target: &str) -> Vec<Vec<u8>> {
             states.push([vec![0], state_with_drop()].concat());
             states
         }
+        "json_input" => vec![r#"{"a\"1":[-1.5e3,100000000000000000000]}"#.into()],
         "token_file" => vec!["# of May\n0123456789\r\nabcdef==\n".into()],
         "old_state" => select_services(old_states()),
         unknown => panic!("there is no target {unknown}"),
