@@ -25,6 +25,7 @@ pub use crate::transport::busy_port::retry_while_in_use;
 pub use crate::wire::discovery::{FormationTerms, FoundingStance, WAITS_FOR_CLUSTER, WaitingPeer};
 pub use crate::wire::drops::FailurePage;
 pub use crate::wire::founding::{FoundingOrder, OrderAnswer};
+pub use crate::wire::protocol::client::check_topics;
 
 /// Like [`Endpoint::close`], before a restart. The next run resets the connections that
 /// miss the notice.

@@ -4,9 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use paxos_core::service::events::{FILTER_BYTES_MAX, FILTERS_MAX};
 use paxos_core::{Event, EventBuffer, EventBufferOptions, Page, Position, Slot, Time, TopicFilter};
 use paxos_net::Caller;
+use paxos_net::internal::check_topics;
 use paxos_net::protocol::{ClientResponse, Refused, Response, Unavailable};
 
 use super::topic_index::TopicIndex;
@@ -142,9 +142,8 @@ impl Watches {
 
     /// Handles a request. Returns the response, or `None` if the request waits for events.
     pub fn watch(&mut self, mut request: WatchRequest, rule: WatchRule<'_>) -> Option<WatchReply> {
-        let size = |topic: &TopicFilter| topic.size() <= FILTER_BYTES_MAX;
-        if request.topics.len() > FILTERS_MAX || !request.topics.iter().all(size) {
-            return Some(refuse(request, Refused::TooManyTopics));
+        if let Err(refused) = check_topics(&request.topics) {
+            return Some(refuse(request, refused));
         }
         if self.denies(&request, rule) {
             return Some(refuse(request, Refused::Denied));
@@ -322,6 +321,7 @@ pub fn refuse(request: WatchRequest, refused: Refused) -> WatchReply {
 mod tests {
     use super::*;
     use bytes::Bytes;
+    use paxos_core::service::events::{FILTER_BYTES_MAX, FILTERS_MAX};
     use paxos_net::Replies;
 
     const ALL: WatchRule<'_> = &|_, _| true;

@@ -6,6 +6,7 @@ use std::task::{Context, Poll};
 use actix_web::HttpMessage;
 use actix_web::body::{BodySize, BoxBody, MessageBody};
 use actix_web::dev::{Payload, ServiceRequest, ServiceResponse};
+use actix_web::http::header::ContentLength;
 use actix_web::http::{ConnectionType, StatusCode};
 use bytes::{Bytes, BytesMut};
 use futures_util::StreamExt;
@@ -27,6 +28,8 @@ pub(super) async fn receive<'a>(
     request: &mut ServiceRequest,
     memory: &'a Semaphore,
 ) -> Result<SemaphorePermit<'a>, HttpError> {
+    let length = request.get_header::<ContentLength>();
+    check_size(length.map_or(0, usize::from))?;
     let received = timeout(BODY_TIMEOUT, read(request.parts_mut().1, memory)).await;
     let (body, share) = received.map_err(|_| {
         let message = format!("the body did not arrive within {BODY_TIMEOUT:?}");
@@ -85,16 +88,21 @@ async fn read<'a>(
     while let Some(chunk) = payload.next().await {
         let chunk = chunk.map_err(|error| HttpError::invalid(error.to_string()))?;
         let size = body.len() + chunk.len();
-        if size > BODY_MAX {
-            let message = format!("the body exceeds the limit of {BODY_MAX} bytes: split it");
-            return Err(HttpError::new(StatusCode::PAYLOAD_TOO_LARGE, message));
-        }
+        check_size(size)?;
         if size > SMALL {
             share.merge(reserve(size - share.num_permits())?);
         }
         body.extend_from_slice(&chunk);
     }
     Ok((body.freeze(), share))
+}
+
+fn check_size(bytes: usize) -> Result<(), HttpError> {
+    if bytes > BODY_MAX {
+        let message = format!("the body exceeds the limit of {BODY_MAX} bytes: split it");
+        return Err(HttpError::new(StatusCode::PAYLOAD_TOO_LARGE, message));
+    }
+    Ok(())
 }
 
 /// An answer that keeps a value until it is sent.

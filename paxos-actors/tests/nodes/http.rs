@@ -216,6 +216,19 @@ async fn sec21_invalid_requests_get_a_clear_error() {
     let json = "Content-Type: application/json\r\n";
     let large = "1".repeat(BODY_MAX + 1);
     assert_eq!(cluster.send(1, "POST /v1/command", json, &large).await.0, 413);
+    let head = "POST /v1/command HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n";
+    let chunk = format!("{:x}\r\n{large}\r\n0\r\n\r\n", large.len());
+    for (rest, status) in [
+        ("Content-Length: 1000000000\r\n\r\n".to_owned(), 413),
+        (format!("Transfer-Encoding: chunked\r\n\r\n{chunk}"), 413),
+        (format!("{}\r\n", "X-Note: a\r\n".repeat(95)), 431),
+        (format!("X-Note: {}", "a".repeat(128 << 10)), 431),
+    ] {
+        assert_eq!(send_raw(address, format!("{head}{rest}")).await.0, status, "{:.40}", rest);
+    }
+    let long_topic = format!("GET /v1/events?topic={}", "t".repeat(5000));
+    let (status, error) = cluster.send(1, &long_topic, "", "").await;
+    assert!(status == 400 && error.contains("at most"), "{status}: {error}");
     for (body, words) in
         [(" ", "EOF"), ("-1", "integer"), ("", "invalid type: map"), ("1 2", "trailing")]
     {

@@ -170,7 +170,9 @@ impl ClientError {
             ClientError::Refused(Refused::NoSpace) => 74,
             ClientError::Refused(Refused::Unsupported) => 78,
             ClientError::TooLarge { .. }
-            | ClientError::Refused(Refused::NoState { .. } | Refused::NotLeader { .. }) => 64,
+            | ClientError::Refused(
+                Refused::NoState { .. } | Refused::NotLeader { .. } | Refused::TooManyTopics,
+            ) => 64,
             ClientError::Refused(Refused::NotAllowed { .. })
             | ClientError::Denied
             | ClientError::Certificate(_) => 77,

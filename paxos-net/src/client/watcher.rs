@@ -12,6 +12,7 @@ use super::calls::FailedCall;
 use super::error::ClientError;
 use super::typed::undecodable;
 use super::{Client, unexpected};
+use crate::wire::protocol::client::check_topics;
 use crate::wire::protocol::{Call, Response};
 
 /// Time limit for one request. A node without new events answers after this time.
@@ -74,13 +75,15 @@ impl Client {
     /// release 0.2.0 or earlier has no rule, and does wait, up to the timeout.
     ///
     /// # Errors
-    /// [`ClientError::Denied`] only if a state with all acknowledged commands denies it. Any other
-    /// error leaves the question open.
+    /// [`ClientError::Denied`] only if a state with all acknowledged commands denies it.
+    /// [`ClientError::Refused`] if the topics exceed the limits of a watch. Any other error leaves
+    /// the question open.
     pub async fn check_watch(
         &self,
         topics: Vec<TopicFilter>,
         after: Position,
     ) -> Result<(), ClientError> {
+        check_topics(&topics).map_err(ClientError::Refused)?;
         match self.try_once(&Call::Watch { topics: topics.clone(), after, max: 0 }).await {
             Err(ClientError::Denied) => {}
             checked => return checked,
@@ -157,6 +160,7 @@ impl Watcher {
 
     /// One page of events, or `None` if no node answered.
     async fn page(&self) -> Result<Option<Page>, ClientError> {
+        check_topics(&self.topics).map_err(ClientError::Refused)?;
         let topics = self.topics.clone();
         let after = self.after;
         let call = Call::Watch { topics, after, max: EVENTS_MAX };

@@ -401,6 +401,17 @@ pub enum Refused {
     Denied,
 }
 
+/// Checks the topics of one watch.
+///
+/// # Errors
+/// [`Refused::TooManyTopics`].
+pub fn check_topics(topics: &[TopicFilter]) -> Result<(), Refused> {
+    if topics.len() > FILTERS_MAX || topics.iter().any(|topic| topic.size() > FILTER_BYTES_MAX) {
+        return Err(Refused::TooManyTopics);
+    }
+    Ok(())
+}
+
 fn names(nodes: &[NodeId]) -> String {
     let names: Vec<_> = nodes.iter().map(ToString::to_string).collect();
     names.join(" or ")

@@ -1,7 +1,7 @@
 //! The messages that nodes and clients exchange in addition to those of the consensus protocol.
 //! Their encodings are frozen. A new call is an [`ExtendedCall`](crate::ExtendedCall).
 
-mod client;
+pub(crate) mod client;
 mod peer;
 mod reports;
 mod substitutes;
