@@ -137,6 +137,8 @@ async fn tenant_of(login: &HttpLogin<'_>, client: ClientOf<Service>) -> LoginRes
 fn main() -> ExitCode {
     paxos_app::program::<Service>()
         .authenticate_with(tenant_of)
+        // `allows` decides what each tenant may do there.
+        .node(|node| node.generic_routes_for_users())
         .route(Method::GET, "/v1/notes/{owner}", async |caller, owner: web::Path<String>| {
             Ok(web::Json(caller.query(&owner.into_inner()).await?))
         })

@@ -65,7 +65,8 @@ pub struct NodeSettings {
     pub http_public_url: Option<PublicUrl>,
     /// Pages of these origins may call the HTTP server (CORS). Default: none.
     pub http_allowed_origins: Vec<WebOrigin>,
-    /// Whether callers on a loopback address need the token too. Default: with `http_public_url`.
+    /// Whether all callers on a loopback address need the token, or none. By default, the user that
+    /// runs the node needs none, unless the node has a token or `http_public_url`.
     pub http_requires_token: Option<bool>,
     /// A database commits after this many bytes of values. Default: 1 MiB.
     pub commit_bytes: Option<u64>,

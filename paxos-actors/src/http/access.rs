@@ -1,5 +1,8 @@
 //! Access control of the HTTP server of a node.
 //!
+//! A caller needs a certificate, the token of the node, or a name from the program. Only on a
+//! loopback address does a node also serve the user that runs it, which can read its files anyway.
+//!
 //! A browser sends requests for any page that its user visits, so a page of another site could
 //! call a server on the same host. Three rules prevent that:
 //!
@@ -25,14 +28,15 @@ use actix_web::rt::net::TcpStream;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use futures_util::FutureExt;
-use paxos_net::Client;
 use paxos_net::https::{HttpsCertificate, HttpsClient};
+use paxos_net::{Client, IdentityRole};
 
 use super::HttpError;
 use super::authenticate::Authenticate;
 use super::login::ANONYMOUS;
-use super::proxy::Proxy;
+use super::proxy::{Proxy, is_forwarded};
 use super::response_headers::AcceptedSchemes;
+use super::socket_owner::SocketOwner;
 use super::token::{TokenFile, is_equal};
 use crate::config::settings::NodeSettings;
 
@@ -43,8 +47,7 @@ const PAGE_TOKEN: HeaderName = HeaderName::from_static("x-page-token");
 pub(super) struct HttpAccess {
     /// Whether only programs of this host can connect.
     is_local: bool,
-    /// Whether callers need a certificate, the token, or a name from `authenticate`.
-    pub(super) needs_credentials: bool,
+    open_to: OpenTo,
     pub(super) authenticate: Option<Authenticate>,
     pub(super) proxy: Proxy,
     /// What callers without a client certificate send.
@@ -52,6 +55,20 @@ pub(super) struct HttpAccess {
     /// What requests of the page contain. Chosen at random at every start.
     page_token: String,
 }
+
+/// The callers that need no credentials.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum OpenTo {
+    Nobody,
+    /// The user of this process, while the node has no token file.
+    OwnUser,
+    /// The operator has written `http_requires_token = false`.
+    WholeHost,
+}
+
+/// The token of the node, as a request has sent it.
+#[derive(Clone)]
+pub(super) struct SentToken(pub(super) String);
 
 /// The client of a connection, if it has shown a certificate.
 pub(super) type CertifiedClient = RefCell<HttpsClient>;
@@ -74,9 +91,15 @@ impl HttpAccess {
         let mut random = [0; 16];
         getrandom::fill(&mut random).map_err(|error| error.to_string())?;
         let page_token = random.iter().map(|byte| format!("{byte:02x}")).collect();
-        let needs_credentials = is_required || !is_local || authenticate.is_some();
+        let open_to = if is_required || !is_local || authenticate.is_some() {
+            OpenTo::Nobody
+        } else if settings.http_requires_token == Some(false) {
+            OpenTo::WholeHost
+        } else {
+            OpenTo::OwnUser
+        };
         let proxy = Proxy::new(settings);
-        Ok(HttpAccess { is_local, needs_credentials, authenticate, proxy, token, page_token })
+        Ok(HttpAccess { is_local, open_to, authenticate, proxy, token, page_token })
     }
 
     pub(super) fn is_local(&self) -> bool {
@@ -102,16 +125,16 @@ impl HttpAccess {
                  `http_public_url` for a proxy"
             )));
         }
-        if self.needs_credentials {
-            let identified = self.identify(request, client);
-            if is_probe(request) {
-                // A probe never waits for a quorum. It also answers a caller that stays unknown.
-                identified.now_or_never().ok_or_else(HttpError::unauthorized)??;
-            } else {
-                identified.await?;
+        self.token.schemes().note(request.request());
+        match self.open_to {
+            OpenTo::WholeHost => {}
+            OpenTo::OwnUser if !self.token.exists() => check_own_user(request).await?,
+            // A probe never waits for a quorum. It also answers a caller that stays unknown.
+            _ if is_probe(request) => {
+                let identified = self.identify(request, client).now_or_never();
+                identified.ok_or_else(HttpError::unauthorized)??;
             }
-        } else {
-            self.proxy.warn_if_forwarded(request);
+            _ => self.identify(request, client).await?,
         }
         if let Some(origin) = header(ORIGIN)
             && !request.method().is_safe()
@@ -135,8 +158,15 @@ impl HttpAccess {
         request: &ServiceRequest,
         client: Option<&Client>,
     ) -> Result<(), HttpError> {
-        self.token.schemes().note(request.request());
         let sender = self.sender(request)?;
+        // This precedes the function of the program, which may trust every sender.
+        if is_monitor(request) {
+            if is_probe(request) || is_metrics(request) {
+                return Ok(());
+            }
+            let message = "the certificate of a monitor allows only /metrics, /livez and /readyz";
+            return Err(HttpError::forbidden(message.to_owned()));
+        }
         if let Some(authenticate) = &self.authenticate
             && let Some(user) =
                 authenticate.user_of(request.request(), sender.as_deref(), client).await?
@@ -170,8 +200,41 @@ impl HttpAccess {
             .headers()
             .get(AUTHORIZATION)
             .and_then(|header| sent_token(header.to_str().ok()?));
-        Ok(sent.filter(|sent| self.token.accepts(sent)).map(|_| ANONYMOUS.to_owned()))
+        let Some(sent) = sent.filter(|sent| self.token.accepts(sent)) else { return Ok(None) };
+        request.extensions_mut().insert(SentToken(sent));
+        Ok(Some(ANONYMOUS.to_owned()))
     }
+}
+
+/// Checks a request to a loopback address of a node that has no token.
+async fn check_own_user(request: &ServiceRequest) -> Result<(), HttpError> {
+    if is_forwarded(request) {
+        return Err(HttpError::needs_token("a proxy has passed this request on"));
+    }
+    // Its sender would otherwise believe that the token protects the node.
+    if request.headers().contains_key(AUTHORIZATION) {
+        return Err(HttpError::needs_token("this node has no token to compare with that header"));
+    }
+    // The metrics have no data of the service, and a token would let Prometheus run commands.
+    if is_metrics(request) {
+        return Ok(());
+    }
+    let is_own_user = match request.conn_data::<SocketOwner>() {
+        Some(owner) => owner.is_own_user().await,
+        None => Ok(false),
+    };
+    match is_own_user {
+        Ok(true) => Ok(()),
+        Ok(false) => Err(HttpError::needs_token("the caller is not the user that runs this node")),
+        Err(error) => {
+            Err(HttpError::needs_token(&format!("the caller's user is unknown ({error})")))
+        }
+    }
+}
+
+fn is_monitor(request: &ServiceRequest) -> bool {
+    let client = request.conn_data::<CertifiedClient>();
+    client.is_some_and(|client| matches!(client.borrow().identity().role, IdentityRole::Monitor(_)))
 }
 
 /// The token in an `Authorization` header: as it is, or as the password that a browser sends.
@@ -201,9 +264,16 @@ pub(crate) fn names_this_host(host: &str) -> bool {
 
 /// Whether a request is one that every caller may send.
 pub(super) fn is_probe(request: &ServiceRequest) -> bool {
+    is_get(request, "/livez") || is_get(request, "/readyz")
+}
+
+fn is_metrics(request: &ServiceRequest) -> bool {
+    is_get(request, "/metrics")
+}
+
+fn is_get(request: &ServiceRequest, path: &str) -> bool {
     // The router sees this form of the path, in which `%7a` is `z`.
-    let path = request.match_info().as_str();
-    request.method() == Method::GET && ["/livez", "/readyz"].contains(&path)
+    request.method() == Method::GET && request.match_info().as_str() == path
 }
 
 /// Stores the [`CertifiedClient`] of a new connection.

@@ -120,6 +120,16 @@ impl HttpError {
         Self::new(StatusCode::UNAUTHORIZED, message)
     }
 
+    /// For a caller on a loopback address that a node without a token does not serve.
+    pub(super) fn needs_token(why: &str) -> Self {
+        let message = format!(
+            "{why}. Without a token, a node serves only direct requests of its own user. For \
+             others, run `(umask 077; openssl rand -hex 32 > http-token)` as that user in the \
+             folder of the node, and send the header `Authorization: Bearer TOKEN`"
+        );
+        Self::new(StatusCode::UNAUTHORIZED, message)
+    }
+
     /// Whether the same request may succeed later, after an answer with this status.
     pub(super) fn is_temporary(status: StatusCode) -> bool {
         matches!(

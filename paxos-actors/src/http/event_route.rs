@@ -7,6 +7,7 @@ use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
 use paxos_core::encoding::marks::failure_in;
 use paxos_core::{Encoding, Position, Slot, TopicFilter};
+use paxos_net::internal::check_topics;
 use paxos_net::{ClientError, Watched};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -16,6 +17,7 @@ use utoipa::IntoParams;
 use super::arguments::Arguments;
 use super::event_id::EventId;
 use super::events::next_with_room;
+use super::login::GenericCaller;
 use super::{HttpCaller, HttpError, ServerEvent, Versioned};
 
 pub(super) const PATH: &str = "/v1/events";
@@ -121,6 +123,7 @@ impl PublishedEvent {
     responses((status = 200, content_type = "text/event-stream"))
 )]
 pub(super) async fn events(
+    _: GenericCaller,
     caller: HttpCaller,
     types: Data<EventTypes>,
     selection: Arguments<EventSelection>,
@@ -129,6 +132,7 @@ pub(super) async fn events(
     let prefix = prefix.or_else(|| topic.is_none().then(String::new));
     let topics = topic.map(TopicFilter::Exact).into_iter().chain(prefix.map(TopicFilter::Prefix));
     let topics: Vec<_> = topics.collect();
+    check_topics(&topics).map_err(ClientError::Refused)?;
     let server = caller.server().clone();
     let client = caller.client().clone();
     let of_slot =

@@ -13,12 +13,13 @@ use futures_util::StreamExt;
 use futures_util::future::OptionFuture;
 use futures_util::stream::{LocalBoxStream, iter, try_unfold, unfold};
 use paxos_core::{Position, TopicFilter};
+use paxos_net::protocol::Refused;
 use paxos_net::{Client, ClientError, Read, Watched, Watcher};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::sleep;
 
-use super::access::CertifiedClient;
+use super::access::{CertifiedClient, SentToken};
 use super::connections::HttpConnection;
 use super::event_id::EventId;
 use super::login::HttpUser;
@@ -26,7 +27,7 @@ use super::response_headers::CLUSTER_ID;
 use super::result_memory::{ResultChunks, SMALL_MAX};
 use super::{HttpCaller, HttpError, ServerEvent, ServerState, Versioned};
 
-/// A stream of a user checks its credentials at this interval.
+/// A stream checks its credentials at this interval.
 const LOGIN_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A quiet stream sends a comment after this time, so that its client can notice a paused node.
@@ -51,7 +52,7 @@ impl HttpCaller {
     /// watch ends the stream with an `error` event.
     ///
     /// # Errors
-    /// If the service denies the caller these topics.
+    /// If the service denies the caller these topics, or if they exceed the limits of a watch.
     pub async fn check_watch(&self, topics: Vec<TopicFilter>) -> Result<(), HttpError> {
         UncheckedWatch(self.client().clone(), topics).check().await
     }
@@ -192,6 +193,9 @@ impl HttpCaller {
         let logged_out = OptionFuture::from(
             user.map(|user| end_of_login(self.server().clone(), self.request.clone(), user)),
         );
+        let token = self.request.extensions().get::<SentToken>().cloned();
+        let token_removed =
+            OptionFuture::from(token.map(|token| end_of_token(self.server().clone(), token)));
         async move {
             let revoked = OptionFuture::from(client.as_mut().map(|client| client.revoked()));
             let cut_off = async { cut_off.wait_for(Option::is_some).await.ok()?.clone() };
@@ -201,6 +205,7 @@ impl HttpCaller {
                     HttpError::unavailable("the node is stopping: continue at another one")
                 }
                 Some(()) = revoked => HttpError::revoked(),
+                Some(()) = token_removed => HttpError::unauthorized(),
                 Some(error) = logged_out => error,
                 Some(error) = cut_off, if if_cut_off == IfCutOff::End => error,
             }
@@ -212,7 +217,9 @@ impl UncheckedWatch {
     /// The stream reports all other errors.
     async fn check(self) -> Result<(), HttpError> {
         match self.0.check_watch(self.1, Position::default()).await {
-            Err(denied @ ClientError::Denied) => Err(denied.into()),
+            Err(error @ (ClientError::Denied | ClientError::Refused(Refused::TooManyTopics))) => {
+                Err(error.into())
+            }
             _ => Ok(()),
         }
     }
@@ -239,6 +246,13 @@ pub(super) async fn next_with_room(
     }
 }
 
+/// Waits until the node no longer has this token.
+async fn end_of_token(server: web::Data<ServerState>, SentToken(token): SentToken) {
+    while server.access.token.accepts(&token) {
+        sleep(LOGIN_INTERVAL).await;
+    }
+}
+
 /// Waits until the program no longer confirms the user of a request, and returns the reason.
 async fn end_of_login(
     server: web::Data<ServerState>,
@@ -256,7 +270,7 @@ async fn end_of_login(
     }
 }
 
-/// Replaces the stream of a denied watch by the status 403.
+/// Replaces the stream of a denied or invalid watch by its error.
 pub(super) async fn unless_denied(response: ServiceResponse) -> ServiceResponse {
     let watch = response.request().extensions_mut().remove::<UncheckedWatch>();
     match OptionFuture::from(watch.map(|watch| Box::pin(watch.check()))).await {

@@ -19,6 +19,7 @@ use paxos_net::internal::retry_while_in_use;
 use tokio::net::{TcpSocket, TcpStream};
 
 use super::connections::{HttpConnection, HttpConnections};
+use super::socket_owner::SocketOwner;
 use super::{CONNECTIONS_MAX, HEAD_TIMEOUT, access};
 
 /// The number of threads that serve requests.
@@ -92,7 +93,12 @@ where
     }
     let server = match https {
         None => server.listen("http", listener, move || {
-            let http = builder!().on_connect_ext(|_, data| remember_connection(data));
+            let http = builder!().on_connect_ext(|stream, data| {
+                remember_connection(data);
+                if let Ok(owner) = SocketOwner::of(stream) {
+                    data.insert(owner);
+                }
+            });
             counted(http.finish(app()).tcp(), connections.clone())
         }),
         Some(certificate) => {

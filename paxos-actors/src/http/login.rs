@@ -37,6 +37,19 @@ pub(super) struct HttpUser {
 /// A handler with this argument shows the cluster, and so refuses users.
 pub(super) struct NoUser;
 
+/// A handler with this argument offers the whole service. It refuses users unless the program
+/// allows them, because they would otherwise get past its routes.
+pub(super) struct GenericCaller;
+
+/// The callers of `/v1/command`, `/v1/query` and `/v1/events`.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum GenericRoutes {
+    /// The server lacks these paths.
+    Absent,
+    NotForUsers,
+    ForAll,
+}
+
 impl<'a> HttpLogin<'a> {
     /// The token in `Authorization: Bearer TOKEN`. For a function that
     /// [may wait](crate::NodeBuilder::authenticate_with), the token of the node is only a
@@ -130,6 +143,22 @@ impl FromRequest for NoUser {
             Err(HttpError::forbidden(message.to_owned()))
         } else {
             Ok(NoUser)
+        })
+    }
+}
+
+impl FromRequest for GenericCaller {
+    type Error = HttpError;
+    type Future = Ready<Result<Self, HttpError>>;
+
+    fn from_request(request: &HttpRequest, _: &mut Payload) -> Self::Future {
+        let message = "users may not call this path, unless the program allows that with \
+                       `generic_routes_for_users`";
+        let is_user = request.extensions().contains::<HttpUser>();
+        ready(if is_user && request.app_data() != Some(&GenericRoutes::ForAll) {
+            Err(HttpError::forbidden(message.to_owned()))
+        } else {
+            Ok(GenericCaller)
         })
     }
 }

@@ -20,10 +20,11 @@
 //!
 //! # Access
 //!
-//! On a loopback address, every program of the host may call. On any other address the server
-//! speaks only TLS, with the certificate of the node, and requires a client certificate of the
-//! cluster or the token in the file `http-token` in the folder of the node. The two probes need
-//! neither. `access.rs` has the rules for browsers. For a proxy, see
+//! On a loopback address, the user that runs the node may call. Other callers need the token in
+//! the file `http-token` in the folder of the node, and so does that user once the file exists. On
+//! any other address the server speaks only TLS, with the certificate of the node, and requires a
+//! client certificate of the cluster or that token. The two probes need neither. `access.rs` has
+//! the rules for browsers. For a proxy, see
 //! [`NodeSettings::http_public_url`]. A program can also
 //! [authenticate](crate::NodeBuilder::authenticate) users of its own.
 //!
@@ -50,6 +51,7 @@ mod json;
 mod listener;
 mod live;
 mod login;
+mod long_integers;
 mod methods;
 mod openapi;
 mod page;
@@ -61,9 +63,11 @@ mod route_closure;
 mod routes;
 mod server_event;
 mod service_schemas;
+mod socket_owner;
 mod state;
 mod status_schema;
 mod stream_quota;
+mod system;
 mod text_keys;
 pub(crate) mod token;
 mod versioned;
@@ -97,6 +101,7 @@ pub use caller::{HttpCaller, ReadParameter};
 pub use caller_of::HttpCallerOf;
 pub use error::HttpError;
 pub use json::{JsonBody, WithSource, answer, answer_from};
+pub(crate) use login::GenericRoutes;
 pub use login::{HttpLogin, USER_NAME_MAX};
 pub(crate) use route_closure::RouteClosure;
 pub use route_closure::{RouteInput, RouteOutput};

@@ -1,20 +1,18 @@
 //! What a server does for a proxy in front of it, and for the pages of other origins.
 
-use std::sync::Once;
-
 use actix_cors::Cors;
 use actix_web::HttpResponse;
 use actix_web::dev::ServiceRequest;
 use actix_web::http::Uri;
-use actix_web::http::header::LOCATION;
+use actix_web::http::header::{HeaderName, LOCATION};
 use actix_web::middleware::Condition;
 
 use super::response_headers::CLUSTER_ID;
 use crate::config::public_url::{PublicUrl, WebOrigin};
 use crate::config::settings::NodeSettings;
 
-/// The headers that show a proxy.
-const FORWARDED: [&str; 4] = ["forwarded", "x-forwarded-for", "x-real-ip", "via"];
+/// The headers that show a proxy, beside all that begin with `x-forwarded-`.
+const FORWARDED: [&str; 3] = ["forwarded", "x-real-ip", "via"];
 
 /// How long a browser may keep the answer to a preflight request, in seconds.
 const PREFLIGHT_MAX_AGE_S: usize = 600;
@@ -23,9 +21,6 @@ const PREFLIGHT_MAX_AGE_S: usize = 600;
 pub(super) struct Proxy {
     url: Option<PublicUrl>,
     origins: Vec<WebOrigin>,
-    /// Whether the operator has decided that callers need no token.
-    is_open_on_purpose: bool,
-    warned: Once,
 }
 
 impl Proxy {
@@ -33,8 +28,6 @@ impl Proxy {
         Proxy {
             url: settings.http_public_url.clone(),
             origins: settings.http_allowed_origins.clone(),
-            is_open_on_purpose: settings.http_requires_token == Some(false),
-            warned: Once::new(),
         }
     }
 
@@ -78,17 +71,10 @@ impl Proxy {
         request.head_mut().uri = uri;
         None
     }
+}
 
-    /// Warns once if a proxy passes requests to a port that needs no token.
-    pub(super) fn warn_if_forwarded(&self, request: &ServiceRequest) {
-        let is_forwarded = || FORWARDED.iter().any(|name| request.headers().contains_key(*name));
-        if !self.is_open_on_purpose && is_forwarded() {
-            self.warned.call_once(|| {
-                tracing::warn!(
-                    "a proxy passes requests to the HTTP port, which needs no token: set \
-                     `http_requires_token` in settings.toml"
-                );
-            });
-        }
-    }
+/// Whether a proxy says that it has passed a request on.
+pub(super) fn is_forwarded(request: &ServiceRequest) -> bool {
+    let mut names = request.headers().keys().map(HeaderName::as_str);
+    names.any(|name| name.starts_with("x-forwarded-") || FORWARDED.contains(&name))
 }

@@ -16,7 +16,7 @@ use utoipa::{OpenApi as _, ToSchema};
 use super::arguments::{decode, parameters};
 use super::event_route::{self, EventTypes};
 use super::json::{answer, answer_from};
-use super::login::NoUser;
+use super::login::{GenericCaller, GenericRoutes, NoUser};
 use super::openapi::Description;
 use super::service_schemas::ServiceSchemas;
 use super::{HttpCaller, HttpError, ReadParameter, Routes, ServerState, Versioned, live, page};
@@ -65,8 +65,7 @@ type Answered = Pin<Box<dyn Future<Output = Result<HttpResponse, HttpError>>>>;
 pub(crate) struct ServiceCalls {
     name: &'static str,
     version: u32,
-    /// Whether the server has `/v1/command`, `/v1/query` and `/v1/events`.
-    pub(crate) has_generic_routes: bool,
+    pub(crate) generic_routes: GenericRoutes,
     pub(crate) schemas: Option<ServiceSchemas>,
     pub(crate) event_types: EventTypes,
     command: fn(HttpCaller) -> Answered,
@@ -79,7 +78,7 @@ impl ServiceCalls {
         ServiceCalls {
             name: S::NAME,
             version: S::VERSION,
-            has_generic_routes: true,
+            generic_routes: GenericRoutes::NotForUsers,
             schemas: None,
             event_types: EventTypes::default(),
             command: |caller| {
@@ -102,6 +101,10 @@ impl ServiceCalls {
         self.name
     }
 
+    fn has_generic_routes(&self) -> bool {
+        self.generic_routes != GenericRoutes::Absent
+    }
+
     /// The description of all paths of the service. `added` are its own, and `targets` those of its
     /// own without a description.
     pub(super) fn describe(
@@ -110,7 +113,7 @@ impl ServiceCalls {
         mut targets: impl Iterator<Item = (Method, String)>,
     ) -> OpenApi {
         let mut description = CommonPaths::openapi();
-        if self.has_generic_routes {
+        if self.has_generic_routes() {
             description.merge(GenericPaths::openapi());
         }
         for routes in added {
@@ -118,7 +121,7 @@ impl ServiceCalls {
         }
         let has_own_events =
             targets.any(|target| target == (Method::GET, event_route::PATH.into()));
-        if self.has_generic_routes && !has_own_events {
+        if self.has_generic_routes() && !has_own_events {
             description.merge(EventPaths::openapi());
         }
         description.info = Info::new(self.name.to_owned(), self.version.to_string());
@@ -127,7 +130,8 @@ impl ServiceCalls {
 }
 
 pub(super) fn add(config: &mut ServiceConfig, service: &ServiceCalls) {
-    if service.has_generic_routes {
+    if service.has_generic_routes() {
+        config.app_data(service.generic_routes);
         config.route("/v1/command", post().to(command)).route("/v1/query", post().to(query));
     }
     config
@@ -142,7 +146,7 @@ pub(super) fn add(config: &mut ServiceConfig, service: &ServiceCalls) {
 
 /// Adds what must follow the routes of the program, because a released one may have the same path.
 pub(super) fn add_last(config: &mut ServiceConfig, service: &ServiceCalls) {
-    if service.has_generic_routes {
+    if service.has_generic_routes() {
         config.app_data(Data::new(service.event_types.clone()));
         config.route(event_route::PATH, get().to(event_route::events));
     }
@@ -157,6 +161,7 @@ pub(super) fn add_last(config: &mut ServiceConfig, service: &ServiceCalls) {
     responses((status = 200, body = Reply<Value>))
 )]
 async fn command(
+    _: GenericCaller,
     caller: HttpCaller,
     service: Data<ServiceCalls>,
 ) -> Result<HttpResponse, HttpError> {
@@ -173,7 +178,11 @@ async fn command(
     params(("read" = Option<String>, Query, description = "linearizable, lease or stale")),
     responses((status = 200, body = Answer<Value>))
 )]
-async fn query(caller: HttpCaller, service: Data<ServiceCalls>) -> Result<HttpResponse, HttpError> {
+async fn query(
+    _: GenericCaller,
+    caller: HttpCaller,
+    service: Data<ServiceCalls>,
+) -> Result<HttpResponse, HttpError> {
     let ReadParameter { read } = parameters(&caller.request)?;
     (service.query)(caller, read).await
 }

@@ -117,10 +117,8 @@ pub(super) async fn run_upkeep(server: Weak<ServerState>) {
     loop {
         sleep(UPKEEP_INTERVAL).await;
         let Some(server) = server.upgrade() else { return };
-        if server.access.needs_credentials {
-            let server = server.clone();
-            spawn_blocking(move || server.access.token.reload()).await.ok();
-        }
+        let shared = server.clone();
+        spawn_blocking(move || shared.access.token.reload()).await.ok();
         // The clients otherwise learn only from commands that succeed within their present limit.
         // The log of a read replica, or of a node with a fast disk, does not show a slow quorum.
         if server.has_timed_out.swap(false, Ordering::Relaxed)

@@ -57,6 +57,11 @@ impl TokenFile {
         self.store(read(&self.path));
     }
 
+    /// Whether there is such a file, even without a valid token.
+    pub(super) fn exists(&self) -> bool {
+        !matches!(*self.contents.read(), Ok(None))
+    }
+
     pub(super) fn accepts(&self, sent: &str) -> bool {
         let Ok(Some(stored)) = &*self.contents.read() else { return false };
         stored.forms().any(|form| is_equal(sent, form))

@@ -156,7 +156,7 @@ mod tests {
 
     async fn shows_reason(authenticate: Option<Authenticate>, path: &str) -> bool {
         let folder = tempfile::tempdir().unwrap();
-        let settings = NodeSettings::default();
+        let settings = NodeSettings { http_requires_token: Some(false), ..Default::default() };
         let address = "127.0.0.1:0".parse().unwrap();
         let access = HttpAccess::new(address, folder.path(), &settings, authenticate).unwrap();
         let state = WaitingState {

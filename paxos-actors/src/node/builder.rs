@@ -138,7 +138,8 @@ impl<S: StateMachine> NodeBuilder<S> {
 
     /// Names the user of each HTTP request: `Some("ada")` gives it the identity `user/ada`. After
     /// `None`, the request needs a certificate or the token of the node, also on a loopback
-    /// address, and keeps that identity. Users cannot read the page, the status or the metrics.
+    /// address, and keeps that identity. Users reach the service only through the routes of the
+    /// program, and cannot read the page, the status or the metrics.
     ///
     /// The function must return at once. A stream calls it again every second, and ends if the
     /// result changes.
@@ -189,12 +190,19 @@ impl<S: StateMachine> NodeBuilder<S> {
         self.with(|plan| plan.http.calls.schemas = Some(schemas))
     }
 
+    /// Lets the users of [`authenticate`](Self::authenticate) call `/v1/command`, `/v1/query` and
+    /// `/v1/events`. Only [`StateMachine::allows`] then limits what they can do.
+    #[cfg(feature = "http")]
+    pub fn generic_routes_for_users(self) -> Self {
+        self.with(|plan| plan.http.calls.generic_routes = crate::http::GenericRoutes::ForAll)
+    }
+
     /// Removes `/v1/command`, `/v1/query` and `/v1/events`, so that HTTP reaches the service only
     /// through its own routes. Clients with a certificate can still send every command and query
     /// over QUIC.
     #[cfg(feature = "http")]
     pub fn without_generic_routes(self) -> Self {
-        self.with(|plan| plan.http.calls.has_generic_routes = false)
+        self.with(|plan| plan.http.calls.generic_routes = crate::http::GenericRoutes::Absent)
     }
 
     /// Sets each field of `settings` that differs from its default. It then takes precedence over

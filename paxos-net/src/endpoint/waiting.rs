@@ -27,6 +27,7 @@ use crate::transport::congestion::CongestionControl;
 use crate::transport::limits::Limits;
 use crate::transport::network::{Network, SOCKET_BUFFER_BYTES};
 use crate::transport::tls;
+use crate::wire::close::Close;
 use crate::wire::codec::Protocol;
 use crate::wire::discovery::{DISCOVERY_ALPN, WaitingPeer};
 use crate::wire::founding::FOUNDING_ALPN;
@@ -197,6 +198,10 @@ impl Reception {
     }
 
     async fn answer_discovery(&self, connection: Connection) -> Option<()> {
+        if !tls::allows(Protocol::Client, &tls::identity_of(&connection)?.role) {
+            Close::MONITOR.apply(&connection);
+            return None;
+        }
         // The answer must be newer than the question.
         let (mut send, _question) = connection.accept_bi().await.ok()?;
         let text = serde_json::to_vec(&(self.answer)()).ok()?;

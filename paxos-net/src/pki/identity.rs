@@ -15,11 +15,11 @@ pub use crate::compat::in_identity::*;
 const SCHEME: &str = "paxos://";
 const NAME_MAX: usize = 64;
 
-/// In the identity of a client or an admin: any cluster that trusts the authority. Such a
-/// certificate can precede its cluster, and stays valid after a restore.
+/// In any identity but that of a node: any cluster that trusts the authority. Such a certificate
+/// can precede its cluster, and stays valid after a restore.
 pub const ANY_CLUSTER: ClusterId = ClusterId(0);
 
-/// The identity of a node, a client or an admin: one role in one cluster.
+/// The identity of a node or a user: one role in one cluster.
 ///
 /// The certificate contains it as the URI `paxos://<cluster>/<role>/<name>`. Everything that a
 /// frame says about its sender is checked against it.
@@ -41,6 +41,8 @@ pub enum IdentityRole {
     Client(String),
     /// An operator, by name.
     Admin(String),
+    /// A collector of metrics, by name. It can read only those and the probes, over HTTPS.
+    Monitor(String),
 }
 
 /// Why a certificate or a text contains no valid identity.
@@ -62,7 +64,7 @@ pub enum IdentityError {
     )]
     Several,
     /// The text does not have the right form.
-    #[error("{0:?} does not have the form paxos://<cluster>/peer|client|admin/<name>")]
+    #[error("{0:?} does not have the form paxos://<cluster>/peer|client|admin|monitor/<name>")]
     Malformed(String),
     /// The name is too long or has invalid characters.
     #[error("{0:?} is not a valid name: use 1 to 64 letters, digits, '-', '_' and '.'")]
@@ -89,6 +91,14 @@ impl Identity {
     /// [`IdentityError::BadName`].
     pub fn admin(cluster: ClusterId, name: &str) -> Result<Self, IdentityError> {
         Ok(Identity { cluster, role: IdentityRole::Admin(check_name(name)?) })
+    }
+
+    /// The identity of a collector of metrics.
+    ///
+    /// # Errors
+    /// [`IdentityError::BadName`].
+    pub fn monitor(cluster: ClusterId, name: &str) -> Result<Self, IdentityError> {
+        Ok(Identity { cluster, role: IdentityRole::Monitor(check_name(name)?) })
     }
 
     /// Reads the identity from a certificate in DER format. Does not check whether the certificate
@@ -150,6 +160,7 @@ impl fmt::Display for IdentityRole {
             IdentityRole::Peer(node) => write!(f, "peer/{}", node.0),
             IdentityRole::Client(name) => write!(f, "client/{name}"),
             IdentityRole::Admin(name) => write!(f, "admin/{name}"),
+            IdentityRole::Monitor(name) => write!(f, "monitor/{name}"),
         }
     }
 }
@@ -174,6 +185,7 @@ impl FromStr for Identity {
             }
             ("client", name) => Identity::client(cluster, name),
             ("admin", name) => Identity::admin(cluster, name),
+            ("monitor", name) => Identity::monitor(cluster, name),
             _ => Err(malformed()),
         }
     }
@@ -198,6 +210,7 @@ mod tests {
             Identity::peer(CLUSTER, NodeId(3)),
             Identity::client(CLUSTER, "ada").unwrap(),
             Identity::admin(CLUSTER, "root-1").unwrap(),
+            Identity::monitor(CLUSTER, "metrics").unwrap(),
         ];
         for identity in all {
             assert_eq!(identity.to_string().parse(), Ok(identity));

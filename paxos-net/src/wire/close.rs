@@ -33,6 +33,10 @@ impl Close {
     pub(crate) const FOREIGN: Close =
         Close { code: 257, text: "the certificate belongs to another cluster" };
     pub(crate) const ROLE: Close = Close { code: 258, text: "role not allowed on this ALPN" };
+    pub(crate) const MONITOR: Close = Close {
+        code: Close::ROLE.code,
+        text: "the certificate of a monitor can only read /metrics over HTTPS",
+    };
     /// Clients of release 24bdc03 give up and print the text only for the codes of certificate
     /// errors. After any other code they retry, and then report a missing quorum.
     pub(crate) const TOO_OLD: Close = Close {

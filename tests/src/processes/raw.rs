@@ -11,7 +11,7 @@ use paxos_net::protocol::{ClientHello, ClientRequest, ClientResponse, ClientWelc
 use paxos_net::wire::LogPageRequest;
 use paxos_net::{ExtendedCall, ExtendedResponse};
 use quinn::crypto::rustls::QuicClientConfig;
-use quinn::{ClientConfig, Connection, Endpoint, RecvStream, SendStream};
+use quinn::{ClientConfig, Connection, ConnectionError, Endpoint, RecvStream, SendStream};
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 use serde::de::DeserializeOwned;
@@ -44,7 +44,21 @@ impl RawConnection {
         address: &str,
         alpn: &str,
     ) -> RawConnection {
-        let mut tls = tls_config(folder, true);
+        let opened = Self::try_open(id, tls_config(folder, true), node, address, alpn).await;
+        opened.expect("the node accepts the certificate")
+    }
+
+    /// Connects with any certificate, or with none. A node can also refuse it after this call.
+    ///
+    /// # Errors
+    /// If the handshake fails.
+    pub async fn try_open(
+        id: ClusterId,
+        mut tls: rustls::ClientConfig,
+        node: u64,
+        address: &str,
+        alpn: &str,
+    ) -> Result<RawConnection, ConnectionError> {
         tls.alpn_protocols = vec![alpn.as_bytes().to_vec()];
         let crypto = QuicClientConfig::try_from(tls).expect("QUIC supports TLS 1.3");
         let config = ClientConfig::new(Arc::new(crypto));
@@ -52,9 +66,15 @@ impl RawConnection {
         let endpoint = Endpoint::client(any).expect("there is a free port");
         let address = address.parse().expect("the address is valid");
         let connecting = endpoint.connect_with(config, address, &server_name(id, NodeId(node)));
-        let connection = connecting.expect("the configuration is valid").await;
-        let connection = connection.expect("the node accepts the certificate");
-        RawConnection { connection, _endpoint: endpoint }
+        let connection = connecting.expect("the configuration is valid").await?;
+        Ok(RawConnection { connection, _endpoint: endpoint })
+    }
+
+    /// Sends the hello of a client and these requests at once. Returns whether any byte comes back.
+    pub async fn is_answered(&self, requests: &[ClientRequest]) -> bool {
+        let Ok((mut send, mut receive)) = self.connection.open_bi().await else { return false };
+        send.write_all(&[hello(VERSION), encode(requests)].concat()).await.ok();
+        matches!(receive.read(&mut [0]).await, Ok(Some(_)))
     }
 }
 
@@ -91,11 +111,7 @@ impl RawClient {
     /// Exchanges the first messages on a new connection.
     pub async fn over(raw: RawConnection, protocol: u32) -> RawClient {
         let (mut send, mut receive) = raw.connection.open_bi().await.expect("one stream is free");
-        let mut bytes = Vec::new();
-        let hello = ClientHello { version: protocol };
-        append(&mut bytes, Codec::Binary, &hello, CLIENT_FRAME_MAX)
-            .expect("the message is below the limit");
-        send.write_all(&bytes).await.expect("the connection is open");
+        send.write_all(&hello(protocol)).await.expect("the connection is open");
         let mut decoder = FrameDecoder::new(CLIENT_FRAME_MAX);
         let welcome = read(&mut receive, &mut decoder).await;
         RawClient { send, receive, decoder, welcome, raw }
@@ -161,6 +177,13 @@ impl RawClient {
         self.send.write_all(bytes).await.ok();
         self.raw.connection.closed().await.to_string()
     }
+}
+
+fn hello(protocol: u32) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    append(&mut bytes, Codec::Binary, &ClientHello { version: protocol }, CLIENT_FRAME_MAX)
+        .expect("the message is below the limit");
+    bytes
 }
 
 fn encode(requests: &[ClientRequest]) -> Vec<u8> {

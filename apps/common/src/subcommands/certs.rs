@@ -38,6 +38,7 @@ const NEW_EXAMPLES: &str = "\
 Examples:
   {app} certs new client alice --cluster my-cluster/cluster.toml
   {app} certs new admin bob --days 30
+  {app} certs new monitor metrics
   {app} certs new node 3 --names counter.example.org";
 
 const RENEW_EXAMPLES: &str = "\
@@ -82,7 +83,7 @@ enum Action {
         #[command(flatten)]
         common: Common,
     },
-    /// Create a certificate for a client, an admin or a node, in a folder beside the cluster file
+    /// Create a certificate for a user or a node, in a folder beside the cluster file
     ///
     /// The name identifies the user, for example as the author of messages. Commands use the
     /// certificate with --identity FOLDER. A node needs a new certificate only if its old one was
@@ -175,6 +176,8 @@ enum Kind {
     Client,
     /// Also changes of the cluster, snapshots and backups
     Admin,
+    /// Only the metrics and the probes over HTTPS, for Prometheus
+    Monitor,
     /// Runs a node
     Node,
 }
@@ -232,6 +235,7 @@ impl CertsCommand {
                 let identity = match kind {
                     Kind::Client => Identity::client(ANY_CLUSTER, name).map_err(usage)?,
                     Kind::Admin => Identity::admin(ANY_CLUSTER, name).map_err(usage)?,
+                    Kind::Monitor => Identity::monitor(ANY_CLUSTER, name).map_err(usage)?,
                     Kind::Node => return Err(needs_no_files("each node issues its certificate")),
                 };
                 names.require_node(&identity)?;
@@ -268,6 +272,9 @@ impl CertsCommand {
                 let (identity, folder) = match kind {
                     Kind::Client => (Identity::client(cluster, name), user_folder(&beside, name)?),
                     Kind::Admin => (Identity::admin(cluster, name), user_folder(&beside, name)?),
+                    Kind::Monitor => {
+                        (Identity::monitor(cluster, name), user_folder(&beside, name)?)
+                    }
                     Kind::Node => {
                         let node = name.parse().map(NodeId);
                         let node = node.ok().filter(|node| file.nodes.contains_key(node));

@@ -122,7 +122,8 @@ fn check_role(
         return Err(Close::FOREIGN);
     }
     if !tls::allows(protocol, &identity.role) {
-        return Err(Close::ROLE);
+        let is_monitor = matches!(identity.role, IdentityRole::Monitor(_));
+        return Err(if is_monitor { Close::MONITOR } else { Close::ROLE });
     }
     Ok((protocol, codec, identity.role))
 }

@@ -4,8 +4,9 @@ use std::collections::BTreeSet;
 use std::convert::identity;
 use std::fmt::Debug;
 use std::fs;
+use std::path::Path;
 
-use paxos_actors::{Client, ClientError, OnDisk, StateMachine, Watched};
+use paxos_actors::{Client, ClientError, NodeBuilder, OnDisk, StateMachine, Watched};
 use paxos_core::encoding::marks;
 use paxos_core::internal::CommandPlace;
 use paxos_core::{
@@ -18,18 +19,25 @@ use paxos_net::{ExtendedCall, ExtendedResponse};
 use paxos_sqlite::SqlStore;
 use serde::de::DeserializeOwned;
 
-use self::OpenTo::{Admins, All, Identified, Members, Operators};
+use self::OpenTo::{Admins, All, Identified, Members, MembersExceptUsers, Monitors, Operators};
 use self::Way::{Http, Local, Quic};
 use super::club::{Club, Command, OwnDatabase};
-use super::nodes::{HttpSender, NODE_TOKEN, Nodes, WITNESS, news, post, query, settled, until};
+use super::nodes::{
+    HttpSender, NO_ANSWER, NODE_TOKEN, Nodes, WITNESS, news, post, query, settled, until,
+};
 
 #[derive(Clone, Copy, Debug, PartialEq)]
-enum OpenTo {
+pub enum OpenTo {
     All,
+    /// The operators and the users.
     Identified,
     /// The callers that the rule of the service allows.
     Members,
-    /// The callers with a certificate or the token of the node.
+    /// A generic path, unless the program opens it to its users.
+    MembersExceptUsers,
+    /// The operators and the monitors.
+    Monitors,
+    /// The callers with the token of the node, or with a certificate other than a monitor's.
     Operators,
     Admins,
 }
@@ -42,17 +50,27 @@ enum Way {
     Http(HttpSender<'static>),
 }
 
+const MONITOR: &str = "monitor/metrics";
+
+const ADA: (Way, &str) = (Http(HttpSender(None, "Authorization: Bearer of-ada\r\n")), "user/ada");
+
 /// Each kind of caller with its identity, which is empty without valid credentials.
-const CALLERS: [(Way, &str); 16] = [
+const CALLERS: [(Way, &str); 22] = [
     (Quic("client"), "client/client"),
     (Quic("admin"), "admin/admin"),
     (Quic("node-2"), "peer/2"),
+    (Quic("monitor"), MONITOR),
+    (Quic("forged"), ""),
     (Local, "app"),
     (Local, "user/ada"),
     (Http(HttpSender(Some("client"), "")), "client/client"),
     (Http(HttpSender(Some("admin"), "")), "admin/admin"),
+    (Http(HttpSender(Some("node-2"), "")), "peer/2"),
+    (Http(HttpSender(Some("monitor"), "")), MONITOR),
+    (Http(HttpSender(Some("monitor"), "X-User: ada\r\n")), MONITOR),
+    (Http(HttpSender(Some("forged"), "")), ""),
     (Http(HttpSender(None, NODE_TOKEN)), "http"),
-    (Http(HttpSender(None, "Authorization: Bearer of-ada\r\n")), "user/ada"),
+    ADA,
     (Http(HttpSender(None, "Authorization: Bearer of-admin/admin\r\n")), "user/admin/admin"),
     (Http(HttpSender(None, "Authorization: Bearer of-app\r\n")), "user/app"),
     (Http(HttpSender(Some("admin"), "X-User: ada\r\n")), "user/ada"),
@@ -63,21 +81,21 @@ const CALLERS: [(Way, &str); 16] = [
 ];
 
 /// Each request with its body, and the field of the answer that has the identity.
-const PATHS: [(&str, &str, Option<&str>, OpenTo); 16] = [
-    ("POST /v1/command", r#""Post""#, Some("reply"), Members),
-    ("POST /v1/query", "null", Some("answer"), Members),
-    ("POST /v1/query?read=lease", "null", Some("answer"), Members),
-    ("POST /v1/query?read=stale", "null", Some("answer"), Members),
+pub const PATHS: [(&str, &str, Option<&str>, OpenTo); 16] = [
+    ("POST /v1/command", r#""Post""#, Some("reply"), MembersExceptUsers),
+    ("POST /v1/query", "null", Some("answer"), MembersExceptUsers),
+    ("POST /v1/query?read=lease", "null", Some("answer"), MembersExceptUsers),
+    ("POST /v1/query?read=stale", "null", Some("answer"), MembersExceptUsers),
     ("GET /news", "", None, Members),
-    ("GET /v1/events?topic=news", "", None, Members),
+    ("GET /v1/events?topic=news", "", None, MembersExceptUsers),
     ("GET /me", "", Some("identity"), Identified),
     ("GET /v1/openapi.json", "", None, Identified),
     ("GET /", "", None, Operators),
     ("GET /page/0.js", "", None, Operators),
     ("GET /v1/status", "", None, Operators),
     ("GET /v1/status?follow", "", None, Operators),
-    ("GET /metrics", "", None, Operators),
-    ("HEAD /metrics", "", None, Operators),
+    ("GET /metrics", "", None, Monitors),
+    ("HEAD /metrics", "", None, Monitors),
     ("GET /livez", "", None, All),
     ("GET /readyz", "", None, All),
 ];
@@ -124,9 +142,11 @@ impl OpenTo {
         match self {
             All => true,
             _ if identity.is_empty() => false,
+            _ if identity == MONITOR => self == Monitors,
             Identified => true,
             Members => is_member,
-            Operators => !identity.starts_with("user/"),
+            MembersExceptUsers => is_member && !identity.starts_with("user/"),
+            Operators | Monitors => !identity.starts_with("user/"),
             Admins => identity.starts_with("admin/"),
         }
     }
@@ -134,17 +154,21 @@ impl OpenTo {
 
 #[tokio::test]
 async fn the_rule_guards_a_state_in_memory() {
-    try_the_rule::<Club>(&CALLERS).await;
+    let is_served = |(way, identity): &(Way, &str)| match way {
+        Quic(_) => Operators.admits(identity, false),
+        _ => *identity != MONITOR,
+    };
+    try_the_rule::<Club>(&CALLERS.into_iter().filter(is_served).collect::<Vec<_>>()).await;
 }
 
 #[tokio::test]
 async fn the_rule_guards_ordered_keys() {
-    try_the_rule::<OnDisk<KvStore<Club>>>(&[CALLERS[0], CALLERS[8]]).await;
+    try_the_rule::<OnDisk<KvStore<Club>>>(&[CALLERS[0], ADA]).await;
 }
 
 #[tokio::test]
 async fn the_rule_guards_sqlite() {
-    try_the_rule::<OnDisk<SqlStore<Club>>>(&[CALLERS[0], CALLERS[8]]).await;
+    try_the_rule::<OnDisk<SqlStore<Club>>>(&[CALLERS[0], ADA]).await;
 }
 
 #[tokio::test]
@@ -153,26 +177,24 @@ async fn the_rule_guards_a_reader_that_does_not_apply_it() {
 }
 
 #[tokio::test]
-async fn each_path_admits_only_its_callers() {
-    let nodes = Nodes::start::<Club>(identity).await;
-    for (way, identity) in CALLERS {
-        let Http(sender) = way else { continue };
-        for path in PATHS {
-            try_path(&nodes, 1, (sender, identity, false), path).await;
-        }
-    }
-    nodes.stop().await;
-}
-
-#[tokio::test]
-async fn each_call_admits_only_its_callers() {
+async fn each_path_and_each_call_admits_only_its_callers() {
     let nodes = Nodes::start::<Club>(identity).await;
     let members = settled(async || nodes.local(1, "app").members().await).await.unwrap();
     let calls = calls(members.membership.into());
     assert_has_all_variants(&calls);
     assert_has_all_variants(&extended_calls());
+    let request =
+        |(call, _): &(Call, _)| ClientRequest { id: 1, timeout_ms: 5000, call: call.clone() };
+    let requests = calls.each_ref().map(request);
+    assert!(!nodes.answers(None, &requests).await, "without a certificate");
     for (way, identity) in CALLERS {
         let Quic(folder) = way else { continue };
+        // An extended call needs a connection too, so this refusal covers all calls.
+        let is_served = Operators.admits(identity, false);
+        assert_eq!(nodes.answers(Some(folder), &requests).await, is_served, "{folder}");
+        if !is_served {
+            continue;
+        }
         for node in 1..WITNESS {
             for (call, open_to) in &calls {
                 let admits = until(async || is_admitted(&nodes, node, folder, call).await).await;
@@ -187,6 +209,15 @@ async fn each_call_admits_only_its_callers() {
             }
         }
     }
+
+    // Each caller is a member, so only the defaults of the server keep it out.
+    for (way, identity) in CALLERS {
+        let Http(sender) = way else { continue };
+        nodes.set_member(identity, true).await;
+        for path in PATHS {
+            try_path(&nodes, 1, (sender, identity, true), path).await;
+        }
+    }
     nodes.stop().await;
 }
 
@@ -194,8 +225,7 @@ async fn each_call_admits_only_its_callers() {
 #[test]
 fn the_table_has_every_path_of_the_server() {
     let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/../paxos-actors/src/http");
-    let files = fs::read_dir(folder).unwrap().map(|it| fs::read_to_string(it.unwrap().path()));
-    let source: String = files.map(Result::unwrap).collect();
+    let source = text_of_files(Path::new(folder));
     let code = source.lines().filter(|line| !line.trim_start().starts_with("//"));
     let code: String = code.flat_map(str::split_whitespace).collect();
     let code = code.replace("event_route::PATH", "/v1/events");
@@ -211,6 +241,13 @@ fn the_table_has_every_path_of_the_server() {
     assert_eq!(routes.chain(further).collect::<BTreeSet<_>>(), table.into());
 }
 
+fn text_of_files(path: &Path) -> String {
+    if path.is_file() {
+        return fs::read_to_string(path).unwrap();
+    }
+    fs::read_dir(path).unwrap().map(|entry| text_of_files(&entry.unwrap().path())).collect()
+}
+
 /// The error of serde lists all variants.
 fn assert_has_all_variants<C: Debug + DeserializeOwned>(table: &[(C, OpenTo)]) {
     let error = serde_json::from_str::<C>(r#""?""#).unwrap_err().to_string();
@@ -221,7 +258,7 @@ fn assert_has_all_variants<C: Debug + DeserializeOwned>(table: &[(C, OpenTo)]) {
 
 /// Each caller is the only member for a while. One voter and the witness relay its calls.
 async fn try_the_rule<S: StateMachine>(callers: &[(Way, &str)]) {
-    let nodes = Nodes::start::<S>(identity).await;
+    let nodes = Nodes::start::<S>(NodeBuilder::generic_routes_for_users).await;
     let error = query(&nodes.local(1, "user/panic"), ReadLevel::Linearizable).await.unwrap_err();
     assert!(!error.to_string().contains("secret"), "{error}");
     for (number, &(way, identity)) in callers.iter().enumerate() {
@@ -232,7 +269,11 @@ async fn try_the_rule<S: StateMachine>(callers: &[(Way, &str)]) {
                     Quic(folder) => nodes.remote(node, folder),
                     Local => nodes.local(node, identity),
                     Http(sender) => {
-                        for path in PATHS.into_iter().filter(|path| path.3 == Members) {
+                        for (request, body, field, open_to) in PATHS {
+                            if ![Members, MembersExceptUsers].contains(&open_to) {
+                                continue;
+                            }
+                            let path = (request, body, field, Members);
                             try_path(&nodes, node, (sender, identity, is_member), path).await;
                         }
                         continue;
@@ -276,7 +317,9 @@ async fn try_path(
 ) {
     let case = format!("{request} at node {node} by {sender:?}, member: {is_member}");
     let admits = open_to.admits(identity, is_member);
-    let status = if admits {
+    let status = if sender.0 == Some("forged") {
+        NO_ANSWER
+    } else if admits {
         200
     } else if identity.is_empty() {
         401
@@ -297,7 +340,7 @@ async fn try_path(
     assert_eq!(answer.status, status, "{case}");
     if let Some(field) = field.filter(|_| admits) {
         assert_eq!(answer.json()[field], identity, "{case}");
-    } else if (open_to, status) == (Members, 403) {
+    } else if (open_to, status, is_member) == (Members, 403, false) {
         assert_eq!(answer.json()["error"], ClientError::Denied.to_string(), "{case}");
     }
 }

@@ -2,6 +2,7 @@
 
 mod club;
 mod doors;
+mod loopback;
 mod nodes;
 mod replays;
 mod rights;

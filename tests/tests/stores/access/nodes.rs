@@ -1,5 +1,6 @@
 //! Two voters and a witness of the club in this process, and the ways to call them.
 
+use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::path::PathBuf;
@@ -9,22 +10,27 @@ use std::time::Duration;
 use actix_web::HttpResponse;
 use actix_web::web::get;
 use paxos_actors::http::{HttpCaller, HttpError, HttpLogin, Routes};
+use paxos_actors::internal::load_authority;
 use paxos_actors::{
     Client, ClientConfig, ClientError, ClusterFile, Credentials, InitOptions, Node, NodeBuilder,
     NodeHandle, NodeId, ReadLevel, StateMachine, TopicFilter, init,
 };
 use paxos_app::ports::free_addresses;
+use paxos_net::protocol::ClientRequest;
+use paxos_net::{Authority, Identity};
 use paxos_tests::processes::raw::{RawClient, RawConnection, tls_config};
 use paxos_tests::processes::wait::TIMEOUT;
 use rustls::{ClientConnection, StreamOwned};
 use serde_json::{Value, json};
-use tempfile::TempDir;
+use tempfile::{NamedTempFile, TempDir};
 use tokio::task::spawn_blocking;
 use tokio::time::{interval, timeout};
 
 use super::club::{Club, Command};
 
 pub const WITNESS: u64 = 3;
+/// The status of a request whose connection has failed.
+pub const NO_ANSWER: u16 = 0;
 pub const NODE_TOKEN: &str = "Authorization: Bearer the-token-of-the-nodes\r\n";
 
 const ROUTES: Routes = Routes {
@@ -38,6 +44,8 @@ pub struct Nodes {
     handles: Vec<NodeHandle>,
     file: ClusterFile,
     home: TempDir,
+    /// Whether the nodes have the default settings on loopback, instead of HTTPS and users.
+    is_plain: bool,
 }
 
 /// The folder of a certificate, and further headers.
@@ -51,19 +59,56 @@ pub struct HttpAnswer {
 }
 
 impl Nodes {
+    /// Nodes with HTTPS, a token, and users.
     pub async fn start<S: StateMachine>(change: impl Fn(NodeBuilder<S>) -> NodeBuilder<S>) -> Self {
-        let (home, mut addresses) = (tempfile::tempdir().unwrap(), free_addresses(3).unwrap());
+        let mut nodes = Nodes::init::<S>(false);
+        for node in 1..=WITNESS {
+            nodes.write_token(node);
+            nodes.handles.push(change(nodes.builder(node)).spawn().await.unwrap());
+        }
+        nodes
+    }
+
+    /// Nodes with HTTP on a loopback address, and no further setting.
+    pub async fn start_plain(change: impl Fn(NodeBuilder<Club>) -> NodeBuilder<Club>) -> Self {
+        let mut nodes = Nodes::init::<Club>(true);
+        for node in 1..=WITNESS {
+            nodes.handles.push(change(nodes.builder(node)).spawn().await.unwrap());
+        }
+        nodes
+    }
+
+    /// Creates the folders, among them `monitor`, and `forged` with an admin of another authority.
+    fn init<S: StateMachine>(is_plain: bool) -> Self {
+        let home = tempfile::tempdir().unwrap();
+        let mut addresses = free_addresses(3).unwrap();
         let witnesses = addresses.split_off(2);
         let mut options = InitOptions { witnesses, ..InitOptions::new(home.path(), addresses) };
         options.preset.log.segment_bytes = 256 << 10;
-        let mut nodes = Nodes { handles: Vec::new(), file: init::<S>(&options).unwrap(), home };
-        for node in 1..=WITNESS {
-            let token = NODE_TOKEN.split(' ').next_back().unwrap();
-            std::fs::write(nodes.path(&format!("node-{node}/http-token")), token).unwrap();
-            let node = nodes.builder::<S>(node);
-            nodes.handles.push(change(node).spawn().await.unwrap());
-        }
+        let file = init::<S>(&options).unwrap();
+        let monitor = Identity::monitor(file.cluster, "metrics").unwrap();
+        let admin = Identity::admin(file.cluster, "admin").unwrap();
+        let forged = Authority::create(file.cluster).unwrap().issue(&admin).unwrap();
+        let nodes = Nodes { handles: Vec::new(), file, home, is_plain };
+        let authority = load_authority(nodes.home.path()).unwrap();
+        authority.issue(&monitor).unwrap().save(&nodes.path("monitor")).unwrap();
+        forged.save(&nodes.path("forged")).unwrap();
+        fs::copy(nodes.path("client/ca.pem"), nodes.path("forged/ca.pem")).unwrap();
         nodes
+    }
+
+    pub fn write_token(&self, node: u64) {
+        let mut file = NamedTempFile::new_in(self.home.path()).unwrap();
+        file.write_all(NODE_TOKEN.split(' ').next_back().unwrap().as_bytes()).unwrap();
+        file.persist(self.token_path(node)).unwrap();
+    }
+
+    pub fn token_path(&self, node: u64) -> PathBuf {
+        self.path(&format!("node-{node}/http-token"))
+    }
+
+    pub fn http_port(&self, node: u64) -> u16 {
+        self.handles[node as usize - 1].http_address().unwrap().port()
     }
 
     /// Restarts a node once it has a snapshot of all acknowledged commands.
@@ -124,6 +169,16 @@ impl Nodes {
         RawClient::over(raw.await, protocol).await
     }
 
+    /// Whether node 1 sends any byte to a client with the certificate in this folder, or with none.
+    pub async fn answers(&self, folder: Option<&str>, requests: &[ClientRequest]) -> bool {
+        let address = self.file.address(NodeId(1)).unwrap();
+        let tls = self.tls(folder);
+        match RawConnection::try_open(self.file.cluster, tls, 1, address, "paxos-client/1").await {
+            Ok(raw) => raw.is_answered(requests).await,
+            Err(_) => false,
+        }
+    }
+
     /// Repeats a request such as `GET /` after temporary errors.
     pub async fn http(
         &self,
@@ -134,12 +189,8 @@ impl Nodes {
     ) -> HttpAnswer {
         let HttpSender(folder, headers) = sender;
         let address = self.handles[node as usize - 1].http_address().unwrap();
-        let tls = Arc::new(tls_config(&self.path(folder.unwrap_or("client")), folder.is_some()));
-        let text = format!(
-            "{request} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n{headers}\
-             Content-Type: application/json\r\nContent-Length: {}\r\n\r\n{body}",
-            body.len()
-        );
+        let tls = Arc::new(self.tls(folder));
+        let text = request_text(request, headers, body);
         let send = move || {
             let stream = TcpStream::connect(("127.0.0.1", address.port())).unwrap();
             stream.set_read_timeout(Some(TIMEOUT)).unwrap();
@@ -158,11 +209,16 @@ impl Nodes {
     }
 
     fn builder<S: StateMachine>(&self, node: u64) -> NodeBuilder<S> {
-        // On a loopback address, the server would ask for no certificates.
-        Node::<S>::builder(self.path("cluster.toml"), NodeId(node))
-            .http(([0, 0, 0, 0], 0).into())
-            .routes(ROUTES)
-            .authenticate(user_of)
+        let node = Node::<S>::builder(self.path("cluster.toml"), NodeId(node)).routes(ROUTES);
+        if self.is_plain {
+            node.http(([127, 0, 0, 1], 0).into())
+        } else {
+            node.http(([0, 0, 0, 0], 0).into()).authenticate(user_of)
+        }
+    }
+
+    fn tls(&self, folder: Option<&str>) -> rustls::ClientConfig {
+        tls_config(&self.path(folder.unwrap_or("client")), folder.is_some())
     }
 
     fn path(&self, name: &str) -> PathBuf {
@@ -182,11 +238,22 @@ impl HttpAnswer {
     }
 
     fn to(request: &str, mut stream: impl Read + Write + Send + 'static) -> Self {
-        stream.write_all(request.as_bytes()).unwrap();
+        let sent = stream.write_all(request.as_bytes());
         let mut rest: BufReader<Box<dyn Read + Send>> = BufReader::new(Box::new(stream));
-        let line = (&mut rest).lines().next().unwrap().unwrap();
-        HttpAnswer { status: line.split(' ').nth(1).unwrap().parse().unwrap(), rest }
+        let status = match sent.and_then(|()| (&mut rest).lines().next().unwrap()) {
+            Ok(line) => line.split(' ').nth(1).unwrap().parse().unwrap(),
+            Err(_) => NO_ANSWER,
+        };
+        HttpAnswer { status, rest }
     }
+}
+
+pub fn request_text(request: &str, headers: &str, body: &str) -> String {
+    format!(
+        "{request} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n{headers}\
+         Content-Type: application/json\r\nContent-Length: {}\r\n\r\n{body}",
+        body.len()
+    )
 }
 
 pub fn news() -> TopicFilter {
