@@ -14,7 +14,8 @@ use std::thread;
 
 use fjall::compaction::Leveled;
 use fjall::config::PartitioningPolicy;
-use fjall::{AbstractTree, Database, Keyspace, KeyspaceCreateOptions, SeqNo, Slice};
+use fjall::{Database, Keyspace, KeyspaceCreateOptions, SeqNo, Slice};
+use lsm_tree::AbstractTree;
 use parking_lot::{Mutex, RwLock};
 
 use crate::changes::{Changes, read_ahead};
