@@ -33,7 +33,8 @@ pub const AUTHORITY_LIFE: Duration = Duration::from_secs(3650 * DAY.as_secs());
 /// How long a leaf is valid, unless another time is given.
 pub const LEAF_LIFE: Duration = Duration::from_secs(825 * DAY.as_secs());
 
-/// Certificates become valid this long before their creation, because clocks differ.
+/// Certificates become valid this long before their creation, because clocks differ. The warnings
+/// about their end count this time as a part of the lifetime, so it must be short.
 const BACKDATE: Duration = Duration::from_secs(5 * 60);
 
 /// The type of the keys of an authority and its leaves.
@@ -53,8 +54,6 @@ pub struct Authority {
     /// Newest first.
     signers: Vec<Signer>,
     revoked: BTreeSet<Serial>,
-    /// How long before their creation its certificates become valid.
-    backdate: Duration,
 }
 
 pub(super) struct Signer {
@@ -76,15 +75,11 @@ impl Authority {
     /// # Errors
     /// [`CertsError::Making`] if the system provides no randomness.
     pub fn create_with(cluster: ClusterId, keys: KeyKind) -> Result<Self, CertsError> {
-        Ok(Self::of_signers(vec![Signer::create(cluster, keys)?], BTreeSet::new(), BACKDATE))
+        Ok(Self::of_signers(vec![Signer::create(cluster, keys)?], BTreeSet::new()))
     }
 
-    pub(super) fn of_signers(
-        signers: Vec<Signer>,
-        revoked: BTreeSet<Serial>,
-        backdate: Duration,
-    ) -> Self {
-        Authority { signers, revoked, backdate }
+    pub(super) fn of_signers(signers: Vec<Signer>, revoked: BTreeSet<Serial>) -> Self {
+        Authority { signers, revoked }
     }
 
     /// Reads a saved authority.
@@ -116,7 +111,7 @@ impl Authority {
         for list in CertificateRevocationListDer::pem_slice_iter(trusted) {
             revoked.extend(credentials::revoked(&list.map_err(|error| error.to_string())?)?);
         }
-        Ok(Self::of_signers(signers, revoked, BACKDATE))
+        Ok(Self::of_signers(signers, revoked))
     }
 
     /// Writes the certificate and the key to a folder that only its owner can access.
@@ -180,8 +175,7 @@ impl Authority {
         life: Duration,
         names: &[HostName],
     ) -> Result<Leaf, CertsError> {
-        let validity = around_now(self.backdate, life);
-        self.issue_for_key(identity, validity, names, &self.new_key()?)
+        self.issue_for_key(identity, validity_of_leaf(identity, life), names, &self.new_key()?)
     }
 
     /// A key of the same type as the authority's.
@@ -228,7 +222,7 @@ impl Authority {
             CertsError::Unusable { path: folder.to_owned(), error: error.to_string() }
         })?;
         self.update_trust(folder)?;
-        let validity = around_now(self.backdate, life);
+        let validity = validity_of_leaf(credentials.identity(), life);
         let certificate = self.certificate(credentials.identity(), validity, names, &key)?;
         // If the key is stolen, the earlier certificates have to be revoked too.
         let path = folder.join(CERTIFICATE_FILE);
@@ -333,7 +327,7 @@ impl Authority {
 
 impl Signer {
     fn create(cluster: ClusterId, keys: KeyKind) -> Result<Self, CertsError> {
-        let mut params = params(around_now(BACKDATE, AUTHORITY_LIFE))?;
+        let mut params = params(from_now(AUTHORITY_LIFE))?;
         // A cluster may have several authorities over time, and they need different names.
         // Otherwise a certificate would be checked against the wrong authority and reported as
         // forged, not as unknown.
@@ -395,11 +389,21 @@ pub(super) fn describe_authority(params: &mut CertificateParams, name: String) {
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
 }
 
-/// From `before` the present time of this host until `after` it.
-fn around_now(before: Duration, after: Duration) -> Validity {
+/// From shortly before the present time of this host until `life` after it.
+fn from_now(life: Duration) -> Validity {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    let begins_s = now.saturating_sub(before).as_secs();
-    Validity { begins_s, expires_s: now.saturating_add(after).as_secs() }
+    let begins_s = now.saturating_sub(BACKDATE).as_secs();
+    Validity { begins_s, expires_s: now.saturating_add(life).as_secs() }
+}
+
+/// Apple's systems refuse an HTTPS server whose certificate spans more than [`LEAF_LIFE`], with its
+/// first and its last second. So that of a node ends a few minutes early, unless `life` is longer.
+fn validity_of_leaf(identity: &Identity, life: Duration) -> Validity {
+    let mut validity = from_now(life);
+    if matches!(identity.role, IdentityRole::Peer(_)) && life <= LEAF_LIFE {
+        validity.expires_s = validity.expires_s.min(validity.begins_s + LEAF_LIFE.as_secs() - 1);
+    }
+    validity
 }
 
 fn params(validity: Validity) -> Result<CertificateParams, rcgen::Error> {
@@ -443,6 +447,23 @@ mod tests {
         assert_eq!(mode(&ca.join(AUTHORITY_KEY_FILE)), 0o600);
         assert_eq!(mode(&node), 0o700);
         assert_eq!(mode(&node.join(KEY_FILE)), 0o600);
+    }
+
+    #[test]
+    fn the_certificate_of_a_node_spans_less_than_825_days() {
+        let folder = tempfile::tempdir().unwrap();
+        let node = folder.path().join("node-1");
+        let span = || {
+            let validity = Credentials::load(&node).unwrap().validities()[0];
+            Duration::from_secs(validity.expires_s - validity.begins_s)
+        };
+        let authority = Authority::create(CLUSTER).unwrap();
+        authority.issue(&Identity::peer(CLUSTER, NodeId(1))).unwrap().save(&node).unwrap();
+        assert!((824 * DAY..825 * DAY).contains(&span()), "{:?}", span());
+        authority.renew(&node, 825 * DAY).unwrap();
+        assert!((824 * DAY..825 * DAY).contains(&span()), "{:?}", span());
+        authority.renew(&node, 1000 * DAY).unwrap();
+        assert_eq!(span(), 1000 * DAY + BACKDATE);
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! The certificate authority that each host derives from the secret of its cluster.
 //!
-//! Invariant: a secret gives the same key and the same certificate in every release.
+//! Invariant: a secret gives the same key and the same certificate in every release. The bytes of
+//! that certificate are those of rcgen, so the workspace pins its version.
 //!
 //! Invariant: a certificate that a process issues for itself does not depend on its clock. An
 //! expiry would protect nothing, because that process has the secret too.
@@ -30,9 +31,6 @@ use crate::pki::validity::Validity;
 
 pub(super) type SecretBytes = [u8; 32];
 
-/// A certificate that expires is valid from this long before its creation, because clocks differ.
-const BACKDATE: Duration = Duration::from_hours(365 * 24);
-
 /// What precedes the seed of an Ed25519 key in PKCS #8 (RFC 8410, section 10.3).
 const ED25519_PREFIX: [u8; 16] =
     [0x30, 0x2e, 2, 1, 0, 0x30, 5, 6, 3, 0x2b, 0x65, 0x70, 4, 0x22, 4, 0x20];
@@ -58,8 +56,7 @@ impl SecretAuthority {
         further_trust: String,
     ) -> Result<Self, CertsError> {
         let signers = secrets.iter().map(|secret| signer_of(secret, keys));
-        let authority =
-            Authority::of_signers(signers.collect::<Result<_, _>>()?, revoked, BACKDATE);
+        let authority = Authority::of_signers(signers.collect::<Result<_, _>>()?, revoked);
         Ok(SecretAuthority { authority, further_trust })
     }
 
@@ -217,6 +214,8 @@ fn params_of(key: &KeyPair) -> CertificateParams {
 
 #[cfg(test)]
 mod tests {
+    use std::time::SystemTime;
+
     use paxos_core::{ClusterId, NodeId};
 
     use rustls_pki_types::UnixTime;
@@ -272,6 +271,17 @@ mod tests {
             assert!(accepts(&node, &node, at), "{years} years after 1970");
             assert!(!accepts(&node, &user, at), "{years} years after 1970");
         }
+    }
+
+    #[test]
+    fn a_credential_of_30_days_warns_in_its_last_quarter() {
+        let day = Duration::from_hours(24);
+        let ada = Identity::client(ClusterId(7), "ada").unwrap();
+        let user = Credentials::of_leaf(&authority(&[1]).issue(&ada, 30 * day).unwrap()).unwrap();
+        let warns_on = |days: u32| {
+            Validity::most_urgent(&user.validities(), SystemTime::now() + days * day).is_some()
+        };
+        assert_eq!([0, 22, 23].map(warns_on), [false, false, true]);
     }
 
     #[test]
