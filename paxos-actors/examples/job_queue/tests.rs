@@ -139,7 +139,7 @@ async fn a_posted_job_is_done_once_and_not_early() {
     for _ in 0..2 {
         assert!(request(server, "POST /jobs", "a", "mail").await.contains(r#""id":1,"#));
     }
-    assert!(request(server, "POST /jobs", "a", "other").await.starts_with("HTTP/1.0 400"));
+    assert!(request(server, "POST /jobs", "a", "other").await.starts_with("HTTP/1.0 422"));
     let soon = UNIX_EPOCH.elapsed().unwrap().as_secs() + 1;
     request(server, &format!("POST /jobs/at/{}", u64::MAX), "b", "never").await;
     request(server, &format!("POST /jobs/at/{soon}"), "c", "soon").await;

@@ -254,6 +254,8 @@ impl Knowledge {
                 Knowledge { has_effect: true, ..stored }
             }
             Some(error) if is_stored_refusal(error) => stored,
+            // The command of this attempt has not run, whatever the earlier one has done.
+            Some(ClientError::Rejected(Rejection::KeyReused | Rejection::RepeatDiffers)) => self,
             Some(error) if error.certainly_not_applied() => self,
             Some(_) => Knowledge { is_in_doubt: true, ..self },
         }

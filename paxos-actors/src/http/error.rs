@@ -19,7 +19,7 @@ const KEPT_BYTES: usize = 200;
 /// Why a request failed, with the status of the answer.
 ///
 /// The status follows from the exit code that the command line would have. If the outcome of a
-/// command is unknown, it is 504. If a repeat has decided on another command, it is 422.
+/// command is unknown, it is 504. If a repeat differs from the first attempt, it is 422.
 /// The server replaces an error that would deny an effect of a request with an idempotency key.
 ///
 /// | exit code | status |
@@ -211,17 +211,22 @@ impl From<ClientError> for HttpError {
                 "outcome unknown ({why}): the command may have run or may yet run; with an \
                  Idempotency-Key header, you could repeat it safely"
             ),
+            ClientError::Rejected(Rejection::KeyReused) => {
+                "this Idempotency-Key was used for a request with another method, URL or body, and \
+                 the effect of that request stays: repeat it byte for byte to get its answer"
+                    .to_owned()
+            }
             error => error.to_string(),
         };
         let code = match error {
             ClientError::Dropped => Some("dropped"),
             ClientError::Suspected { .. } => Some("suspected"),
             ClientError::Rejected(Rejection::RepeatDiffers) => Some("repeat_differs"),
+            ClientError::Rejected(Rejection::KeyReused) => Some("key_reused"),
             _ => None,
         };
         // A fault of the node makes no promise, and must stay visible as one.
-        let makes_promise =
-            !matches!(status, StatusCode::INTERNAL_SERVER_ERROR | StatusCode::UNPROCESSABLE_ENTITY);
+        let makes_promise = status != StatusCode::INTERNAL_SERVER_ERROR;
         let denies_effect = makes_promise && error.certainly_not_applied();
         HttpError { status, message, code, denies_effect, is_timeout: is_timeout(&error) }
     }

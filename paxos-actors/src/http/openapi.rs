@@ -220,6 +220,7 @@ fn common_schemas() -> [(&'static str, Value); 4] {
         "type": "string",
         "description": "`dropped` if the command has failed on every replica, and had no effect. \
                         `repeat_differs` if an earlier attempt has decided otherwise. \
+                        `key_reused` if a request with other bytes has used the key. \
                         `partly_applied` if a step has failed after a command had an effect. \
                         `outcome_unknown` if an earlier attempt may have had an effect. \
                         `suspected` if two nodes have died with the query.",

@@ -27,7 +27,9 @@ impl RequestKeys {
     /// Fails unless the request has a valid [`IDEMPOTENCY_KEY`].
     pub(super) fn of(request: &HttpRequest) -> Result<Self, HttpError> {
         let header = single_value(request, IDEMPOTENCY_KEY)?.unwrap_or_default();
-        if !(1..=KEY_MAX).contains(&header.len()) {
+        // The draft of the IETF puts a key in quotes. They stay a part of it, because a repeat may
+        // arrive at a node of release 0.5.0, which would take the bare text for a new key.
+        if !(1..=KEY_MAX).contains(&header.len()) || header == "\"\"" {
             let message = format!("{IDEMPOTENCY_KEY} must have 1 to {KEY_MAX} characters");
             return Err(HttpError::invalid(message));
         }

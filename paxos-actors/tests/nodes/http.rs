@@ -154,7 +154,9 @@ async fn a_request_with_an_idempotency_key_runs_once_at_all_nodes() {
         assert_eq!(cluster.add(node, 5, key).await, ok(r#"{"v":1,"reply":5}"#));
     }
     let (status, body) = cluster.add(3, 6, key).await;
-    assert!(status == 400 && body.contains("used for another command"), "{status} {body}");
+    assert!(status == 422 && body.contains(r#""code":"key_reused""#), "{status} {body}");
+    assert!(!body.contains("new key"), "{body}");
+    assert_eq!(cluster.add(1, 6, "Idempotency-Key: \"\"\r\n").await.0, 400);
     let json = "Content-Type: application/json\r\n";
     let (status, body) = cluster.send(3, "POST /v1/query?read=lease", json, "null").await;
     assert!(status == 200 && body.starts_with(r#"{"v":1,"answer":12,"read":"#), "{body}");
@@ -163,6 +165,14 @@ async fn a_request_with_an_idempotency_key_runs_once_at_all_nodes() {
     assert_eq!((status, &*body), (200, r#"{"v":1,"reply":13}"#));
     let key = paxos_core::IdempotencyKey::new("k2", b"");
     assert_eq!(cluster.nodes[0].client().execute_once_as::<Sum>(key, &1).await, Ok(14));
+    let key = paxos_core::IdempotencyKey::new("k2", b"the same in other bytes");
+    let error = cluster.nodes[0].client().execute_once_as::<Sum>(key, &1).await.unwrap_err();
+    assert!(!error.certainly_not_applied() && !error.may_be_temporary(), "{error}");
+    assert_eq!(error.http_status(), 422);
+    for node in 1..=3 {
+        let quoted = "Idempotency-Key: \"k3\"\r\n";
+        assert_eq!(cluster.add(node, 1, quoted).await, ok(r#"{"v":1,"reply":15}"#));
+    }
     cluster.stop().await;
 }
 

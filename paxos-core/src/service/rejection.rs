@@ -45,7 +45,10 @@ pub enum Rejection {
     #[error("an idempotency key must have 1 to {} bytes", IdempotencyKey::BYTES_MAX)]
     InvalidKey,
     /// The client has used the idempotency key for another command.
-    #[error("this idempotency key was used for another command: choose a new key")]
+    #[error(
+        "this idempotency key was used for a command with other bytes, and the effect of that \
+         command stays: repeat it exactly to get its reply"
+    )]
     KeyReused,
     /// The cluster stores too many replies to commands with an idempotency key.
     #[error(

@@ -143,6 +143,9 @@ pub enum ClientError {
 impl ClientError {
     /// Whether the command certainly had no effect, and never will. This concerns only the failed
     /// call: after an unknown outcome, only the stored reply shows what the earlier call has done.
+    ///
+    /// It is false if the idempotency key or the sequence number was used with other bytes. Those
+    /// can stand for the same command, which has then run.
     pub fn certainly_not_applied(&self) -> bool {
         !matches!(
             self,
@@ -151,7 +154,7 @@ impl ClientError {
                 | ClientError::ReplyLost(_)
                 | ClientError::Undecodable(_)
                 | ClientError::ChangeOutcomeUnknown(_)
-        )
+        ) && !self.differs_from_earlier_call()
     }
 
     /// The exit code of a program that stops with this error, as defined in sysexits.h.
@@ -201,8 +204,8 @@ impl ClientError {
             ClientError::Unknown { .. }
             | ClientError::KeyedOutcomeUnknown(_)
             | ClientError::ChangeOutcomeUnknown(_) => 504,
-            // Status 409 would promise that the request had no effect.
-            ClientError::Rejected(Rejection::RepeatDiffers) => 422,
+            // Status 400 or 409 would promise that the request had no effect.
+            error if error.differs_from_earlier_call() => 422,
             ClientError::TooLarge { .. } => 413,
             // The node stops, and another one can take the request.
             ClientError::Closed => 503,
@@ -246,6 +249,16 @@ impl ClientError {
                 | ClientError::Rejected(Rejection::Unreadable(_))
                 | ClientError::Refused(Refused::Unsupported)
                 | ClientError::Closed
+        ) && !self.differs_from_earlier_call()
+    }
+
+    /// Whether another call has used the idempotency key or the sequence number of this one.
+    fn differs_from_earlier_call(&self) -> bool {
+        matches!(
+            self,
+            ClientError::Rejected(
+                Rejection::KeyReused | Rejection::SequenceReused { .. } | Rejection::RepeatDiffers
+            )
         )
     }
 }

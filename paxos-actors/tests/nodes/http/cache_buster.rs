@@ -37,7 +37,7 @@ async fn a_repeat_may_have_another_cache_buster() {
         assert_eq!(cluster.add_once("k", query, 5).await, ok(r#"{"v":1,"reply":5}"#), "{query}");
     }
     let (status, body) = cluster.add_once("k", "?_=1", 6).await;
-    assert!(status == 400 && body.contains("used for another command"), "{body}");
+    assert!(status == 422 && body.contains("key_reused"), "{body}");
     cluster.stop().await;
 }
 
@@ -46,7 +46,7 @@ async fn a_request_to_an_old_release_can_be_repeated_after_the_switch() {
     let cluster = Servers::start().await;
     assert_eq!(cluster.add_as_old_node("k", "?_=1", 5).await, 5);
     assert_eq!(cluster.add_once("k", "?_=1", 5).await, ok(r#"{"v":1,"reply":5}"#));
-    assert_eq!(cluster.add_once("k", "?_=2", 5).await.0, 400);
+    assert_eq!(cluster.add_once("k", "?_=2", 5).await.0, 422);
     assert_eq!(cluster.add(1, 0, "").await, ok(r#"{"v":1,"reply":5}"#));
     cluster.stop().await;
 }

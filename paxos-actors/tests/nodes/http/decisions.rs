@@ -210,7 +210,7 @@ async fn a_repeat_gets_the_first_answer_at_each_node_after_a_failover_and_a_rest
     let restarted = cluster.serve::<BoxOffice>(1, ROUTES).await;
     cluster.transfer_leadership(1).await;
     assert_answer(restarted, "POST /hold/next", KEY, "seat 1: true").await;
-    answer(400, restarted, "POST /hold/counted", KEY).await;
+    answer(422, restarted, "POST /hold/counted", KEY).await;
     assert_eq!(cluster.query::<BoxOffice>(1, OfficeQuery::Held).await, 1);
     cluster.stop_all().await;
 }
