@@ -13,18 +13,23 @@ CONFIGURE, START, LIST, FETCH = blocks("buckets.md")
 UNIT = "paxos-counter-bucket"
 FOLDER = "/var/lib/paxos-counter-backup/backup"
 DEFAULTS = "/etc/default/paxos-counter"
-VARIABLES = (f"ENDPOINT=http://10.0.0.1:9000 BUCKET=backups ACCESS_KEY=operator "
+VARIABLES = (f"ENDPOINT=http://10.0.0.1:9000 REGION=eu-north-1 BUCKET=backups ACCESS_KEY=operator "
              f"SECRET_KEY={secrets.token_hex()} PASSWORD={secrets.token_hex(32)}\n")
 
 
-def install_rclone(hosts):
+def fetch_rclone():
+    """Returns the path of the program."""
     if not (TOOLS / "bin/rclone").exists():
         if not shutil.which("micromamba"):
             skip("the command micromamba is missing")
         subprocess.run(["micromamba", "create", "-qy", "-p", TOOLS, "--override-channels",
                         "-c", "conda-forge", "rclone=1.73.3"], check=True)
+    return TOOLS / "bin/rclone"
+
+
+def install_rclone(hosts):
     for host in hosts:
-        host.receive(TOOLS / "bin/rclone")
+        host.receive(fetch_rclone())
         host.run("sudo install rclone /usr/local/bin/ && rm rclone")
 
 
