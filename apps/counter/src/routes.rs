@@ -4,6 +4,7 @@ use actix_web::HttpResponse;
 use actix_web::web::{Path, ServiceConfig, delete, get, post, put};
 use paxos_actors::client::{ReadLevel, TopicFilter};
 use paxos_actors::http::{Arguments, HttpCallerOf, HttpError, Routes, answer, answer_from};
+use paxos_app::demo::is_node_of_demo;
 use paxos_net::{ClientOf, Read};
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, OpenApi, ToSchema};
@@ -11,6 +12,7 @@ use utoipa::{IntoParams, OpenApi, ToSchema};
 use counter::machine::{NAME_MAX, PAGE_MAX, check_name};
 use counter::{Answer, CounterCommand, CounterError, CounterService};
 
+use crate::commands::demo;
 use crate::commands::get::read;
 use crate::commands::named::NamedCounter;
 
@@ -154,6 +156,10 @@ async fn change(
     name: &str,
     command: CounterCommand,
 ) -> Result<HttpResponse, HttpError> {
+    if name == demo::COUNTER && is_node_of_demo() {
+        let why = "the demo checks at its end that only its own clients have changed this counter";
+        return Err(HttpError::rejected(&format!("{why}: choose another name")));
+    }
     match caller.execute(&command).await? {
         Ok(value) => Ok(answer(NamedCounter { name, value })),
         Err(error @ CounterError::Name(_)) => Err(HttpError::invalid(error.to_string())),

@@ -16,7 +16,7 @@ use crate::cli::timeline::{Timeline, grouped};
 use crate::local_cluster::children::{Children, Layout};
 use crate::subcommands::status::table;
 
-pub use crate::local_cluster::action::{ActionKind, DemoAction};
+pub use crate::local_cluster::controls::is_node_of_demo;
 
 /// Time limit for an election. Like the next one, it allows for a very slow machine.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(120);

@@ -1,16 +1,17 @@
 //! A demo that its user controls, with keys and on the page of a node.
 
+use std::cell::RefCell;
 use std::env;
 use std::pin::pin;
 
 use anyhow::anyhow;
 use paxos_net::client::Client;
 use ratatui::crossterm::event::KeyCode;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::mpsc;
 
 use crate::demo::DemoCluster;
-use crate::local_cluster::action::{ActionKind, DemoAction};
-use crate::local_cluster::controls::REQUEST;
+use crate::local_cluster::action::{ActionKind, BrokenNodes, DemoAction};
+use crate::local_cluster::controls::{DemoReport, REQUEST};
 use crate::subcommands::dash::Dashboard;
 
 /// Maximum number of actions that wait. Further ones are refused.
@@ -33,7 +34,9 @@ impl DemoCluster {
         self.run_actions(&mut dashboard, &mut printed, progress).await?;
         drop(dashboard);
         for action in [ActionKind::Heal, ActionKind::Restart] {
-            DemoAction { action, node: None }.apply(&mut self.children).await?;
+            DemoAction { action, node: None }
+                .apply(&mut self.children, &mut BrokenNodes::new())
+                .await?;
         }
         Ok(())
     }
@@ -53,25 +56,30 @@ impl DemoCluster {
         progress: impl Fn() -> String,
     ) -> anyhow::Result<()> {
         let (actions, mut queue) = mpsc::channel::<DemoAction>(ACTIONS_MAX);
-        let (results, result) = watch::channel(String::new());
+        let report = RefCell::new(DemoReport::default());
+        let folder = self.children.cluster_path().with_file_name("");
         let page = self.page();
         open_browser(&page);
         let mut work = pin!(async {
+            let mut faults = BrokenNodes::new();
             while let Some(action) = queue.recv().await {
-                let done = action.apply(&mut self.children).await;
-                results.send_replace(done.unwrap_or_else(|error| format!("{error:#}")));
+                let done = action.apply(&mut self.children, &mut faults).await;
+                let mut report = report.borrow_mut();
+                report.faults = faults.clone();
+                report.publish(done.unwrap_or_else(|error| format!("{error:#}")), &folder)?;
             }
+            anyhow::Ok(())
         });
         let mut node = None;
         loop {
             let target = node.map_or("the leader".to_owned(), |node| format!("node {node}"));
             let notes = || {
                 let chosen = format!("k, p and c act on {target} (1-9: a node, 0: the leader)");
-                vec![progress(), format!("page: {page}"), chosen, result.borrow().clone()]
+                vec![progress(), format!("page: {page}"), chosen, report.borrow().result.clone()]
             };
             let action = tokio::select! {
                 biased;
-                () = &mut work => None,
+                failed = &mut work => return failed,
                 Some(line) = printed.recv() => {
                     line.strip_prefix(REQUEST).and_then(|line| serde_json::from_str(line).ok())
                 }
@@ -100,12 +108,12 @@ impl DemoCluster {
             if let Some(action) = action
                 && actions.try_send(action).is_err()
             {
-                results.send_replace("another action is running: try again".to_owned());
+                let refusal = "another action is running: try again".to_owned();
+                report.borrow_mut().publish(refusal, &folder)?;
             }
         }
         drop(actions);
-        work.await;
-        Ok(())
+        work.await
     }
 }
 

@@ -1,11 +1,16 @@
 //! Faults and repairs that a demo offers.
 
+use std::collections::BTreeMap;
+
 use paxos_core::{ElectionPolicy, NodeId};
 use rustix::process::Signal;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::local_cluster::children::Children;
+
+/// What the demo has done to each node that it has broken: "killed", "paused" or "cut off".
+pub type BrokenNodes = BTreeMap<u64, String>;
 
 /// A fault, or its repair.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -36,25 +41,32 @@ pub enum ActionKind {
 }
 
 impl DemoAction {
-    /// Performs the action and returns a description of the result.
+    /// Performs the action, notes it in `faults`, and returns a description of the result.
     ///
     /// # Errors
     /// If a node does not start.
-    pub async fn apply(self, children: &mut Children) -> anyhow::Result<String> {
+    pub async fn apply(
+        self,
+        children: &mut Children,
+        faults: &mut BrokenNodes,
+    ) -> anyhow::Result<String> {
         let node = self.node.map(NodeId);
         match self.action {
             ActionKind::Heal => {
-                for node in node.map_or_else(|| children.running(), |node| vec![node]) {
-                    children.signal(node, Signal::CONT);
-                    children.signal(node, Signal::USR2);
+                for running in children.running() {
+                    if node.is_none_or(|node| node == running) {
+                        children.signal(running, Signal::CONT);
+                        children.signal(running, Signal::USR2);
+                        faults.remove(&running.0);
+                    }
                 }
                 Ok("all pauses and cuts have ended".to_owned())
             }
-            ActionKind::Restart => restart(children, node).await,
-            ActionKind::Policy => switch_policy(children).await,
-            ActionKind::Kill => inject(children, node, Signal::KILL, "killed").await,
-            ActionKind::Pause => inject(children, node, Signal::STOP, "paused").await,
-            ActionKind::CutOff => inject(children, node, Signal::USR1, "cut off").await,
+            ActionKind::Restart => restart(children, faults, node).await,
+            ActionKind::Policy => switch_policy(children, faults).await,
+            ActionKind::Kill => inject(children, faults, node, Signal::KILL, "killed").await,
+            ActionKind::Pause => inject(children, faults, node, Signal::STOP, "paused").await,
+            ActionKind::CutOff => inject(children, faults, node, Signal::USR1, "cut off").await,
         }
     }
 }
@@ -62,11 +74,14 @@ impl DemoAction {
 /// Sends a signal to a node, or to the leader. `done` describes the effect.
 async fn inject(
     children: &mut Children,
+    faults: &mut BrokenNodes,
     node: Option<NodeId>,
     signal: Signal,
     done: &str,
 ) -> anyhow::Result<String> {
-    let Some(node) = node.or(children.leader().await) else {
+    // A node without a quorum may still have the highest ballot, but the displays show no leader.
+    let leader = children.status().await.nodes.into_iter().find(|line| line.state == "leads");
+    let Some(node) = node.or(leader.map(|line| NodeId(line.node))) else {
         return Ok("there is no leader: choose a node".to_owned());
     };
     if !children.running().contains(&node) {
@@ -77,10 +92,15 @@ async fn inject(
         Signal::KILL => children.kill(node).await?,
         signal => children.signal(node, signal),
     }
+    faults.insert(node.0, done.to_owned());
     Ok(format!("node {} was {done}", node.0))
 }
 
-async fn restart(children: &mut Children, node: Option<NodeId>) -> anyhow::Result<String> {
+async fn restart(
+    children: &mut Children,
+    faults: &mut BrokenNodes,
+    node: Option<NodeId>,
+) -> anyhow::Result<String> {
     let nodes = match node {
         Some(node) => {
             if children.running().contains(&node) {
@@ -91,7 +111,10 @@ async fn restart(children: &mut Children, node: Option<NodeId>) -> anyhow::Resul
         None => children.nodes(),
     };
     for node in nodes {
-        children.start_node(node).await?;
+        if !children.running().contains(&node) {
+            children.start_node(node).await?;
+            faults.remove(&node.0);
+        }
     }
     Ok(match node {
         Some(node) => format!("node {} has restarted", node.0),
@@ -100,7 +123,10 @@ async fn restart(children: &mut Children, node: Option<NodeId>) -> anyhow::Resul
 }
 
 /// The old leader is the last node to restart, so that leadership changes only once.
-async fn switch_policy(children: &mut Children) -> anyhow::Result<String> {
+async fn switch_policy(
+    children: &mut Children,
+    faults: &mut BrokenNodes,
+) -> anyhow::Result<String> {
     let mut cluster = children.cluster().clone();
     let policies: Vec<_> = ElectionPolicy::built_in().collect();
     let current = policies.iter().position(|policy| *policy == cluster.election.policy);
@@ -115,6 +141,7 @@ async fn switch_policy(children: &mut Children) -> anyhow::Result<String> {
         children.signal(node, Signal::CONT);
         children.stop(node).await?;
         children.start_node(node).await?;
+        faults.remove(&node.0);
     }
     Ok(format!("the election policy is {policy} now"))
 }

@@ -22,7 +22,9 @@ use load::count_check::CountCheck;
 use crate::commands::get::read;
 
 const CLIENTS: u64 = 16;
-const COUNTER: &str = "demo";
+
+/// The counter that the clients of the demo increment.
+pub const COUNTER: &str = "demo";
 
 /// The pause of each client between two operations while the user controls the demo.
 const PLAY_PAUSE: Duration = Duration::from_millis(50);
@@ -44,8 +46,7 @@ Examples:
 /// Starts three nodes in a temporary folder and 16 clients that increment one counter. In a
 /// terminal, you can kill, pause and cut off nodes, with keys and on a web page, until you press
 /// `q`. Otherwise, the demo kills the leader with SIGKILL and restarts it. At the end it compares
-/// the acknowledged increments with the counter on every node. Exit 1 if they differ, so do not
-/// change the counter `demo` yourself.
+/// the acknowledged increments with the counter on every node. Exit 1 if they differ.
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
 pub struct CounterDemo {
