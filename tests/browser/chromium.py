@@ -86,6 +86,30 @@ class Browser:
         self.run("const field = document.querySelector(arguments[0]); field.value = arguments[1];"
                  "field.dispatchEvent(new Event('input', { bubbles: true }))", selector, text)
 
+    def press(self, keys):
+        """Presses keys in the element that has the focus."""
+        active = next(iter(self.call("GET", "/element/active").values()))
+        self.call("POST", f"/element/{active}/value", {"text": keys})
+
+    def type(self, selector, keys):
+        """Replaces the text of a field, key by key."""
+        self.run("const field = document.querySelector(arguments[0]);"
+                 "field.focus(); field.select()", selector)
+        self.press(keys)
+
+    def value(self, selector):
+        return self.run("return document.querySelector(arguments[0])?.value", selector)
+
+    def add_window(self, url, kind="window"):
+        """Opens and selects a further window, or a "tab". Returns its handle."""
+        handle = self.call("POST", "/window/new", {"type": kind})["handle"]
+        self.select(handle)
+        self.open(url)
+        return handle
+
+    def select(self, handle):
+        self.call("POST", "/window", {"handle": handle})
+
     def resize(self, size):
         metrics = {"width": size[0], "height": size[1], "deviceScaleFactor": 1,
                    "mobile": size == PHONE}

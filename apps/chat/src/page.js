@@ -1,10 +1,14 @@
 // The rooms and their messages, on the page of a node.
-import { addSection, element, get, recall, remember, repeat, send, urlOf } from "/page/0.js";
+import { addOutbox, addSection, element, get, keep, recall, remember, repeat, segment, send } from "/page/0.js";
 
 const PAGE_SIZE = 50;
+const MESSAGES_INTERVAL_MS = 250;
 const ROOMS_INTERVAL_MS = 2000;
 const NEAR_EDGE_PX = 40;
 const RETRY_DELAY_MS = 1000;
+const NEW_MESSAGES_MAX = 500;
+const AUTHOR_BYTES_MAX = 32;
+const SHARED = "http"; // The identity of all callers without a certificate.
 
 const section = addSection("Chat");
 const rooms = element("select", { id: "room" });
@@ -14,24 +18,24 @@ const members = element("div", { id: "members-of-room", className: "row" });
 const messages = element("div", { id: "messages-of-room", className: "messages", tabIndex: 0 });
 messages.setAttribute("role", "log");
 messages.setAttribute("aria-label", "Messages");
-const author = element("input", { id: "author", size: 10, required: true, maxLength: 32 });
-const text = element("input", { id: "text", required: true, autocomplete: "off" });
+const author = element("input", { id: "author", size: 10, required: true, value: "guest" });
+const text = element("textarea", { id: "text", required: true, rows: 2, autocomplete: "off" });
+const hint = element("p", { className: "quiet" }, "Without a client certificate, all users of this page share the " +
+  `identity ${SHARED}. Each can choose any name, and can use every private room that has ${SHARED} as a member.`);
 const problem = element("p", { className: "wide" });
 problem.setAttribute("role", "alert");
 Object.assign(messages.style, { height: "min(22rem, 55vh)", overflowY: "auto", margin: ".6rem 0" });
 Object.assign(text.style, { flex: "1", minWidth: "0" });
 
 let room = recall("room") || "tea";
-let stream = null;
-let retry = null; // The timer of the next attempt to load or follow the room.
+let retry = null; // The timer of the next attempt to load the room.
 let first = 0; // The number of the oldest message shown.
 let last = null; // The number of the newest message shown, once the room is loaded.
 let oldest = 0; // The number of the oldest message in the room.
 let isLoading = false;
 let openings = 0;
 
-function line({ seq, author: name, text: said, said_at, gone }) {
-  if (gone) return element("p", { className: "quiet" }, `Messages ${gone.first} to ${gone.last} were deleted.`);
+function line({ seq, author: name, text: said, said_at }) {
   const date = new Date(said_at);
   const when = date.toDateString() === new Date().toDateString() ? date.toLocaleTimeString() : date.toLocaleString();
   const time = element("time", { dateTime: said_at, className: "quiet" }, when);
@@ -43,18 +47,18 @@ function line({ seq, author: name, text: said, said_at, gone }) {
   return shown;
 }
 
-const path = () => `/v1/rooms/${encodeURIComponent(room)}/messages`;
-const membersPath = () => `/v1/rooms/${encodeURIComponent(room)}/members`;
+const path = (name = room) => `/v1/rooms/${segment(name)}/messages`;
+const membersPath = () => `/v1/rooms/${segment(room)}/members`;
 
-// Shows the newest messages of the room, and then each new one.
+// Shows the newest messages of the room.
 async function open() {
   openings += 1;
   const opening = openings;
   last = null;
-  stream?.close();
   clearTimeout(retry);
   messages.replaceChildren();
   remember("room", room);
+  if (!isUsable(room)) return;
   const page = await get(`${path()}?limit=${PAGE_SIZE}&read=stale`).catch((error) => error);
   if (opening !== openings) return;
   if (page instanceof Error) {
@@ -68,27 +72,35 @@ async function open() {
   first = page.messages[0]?.seq ?? page.last + 1;
   oldest = page.first;
   last = page.last;
-  follow();
 }
 
-// Replaces the stream of new messages. A browser allows few connections to a server, so hidden pages
-// have none.
-function follow() {
-  stream?.close();
-  clearTimeout(retry);
-  if (document.hidden) return;
-  stream = new EventSource(urlOf(`${path()}?follow&after=${last}`));
-  stream.onmessage = (event) => {
-    last = Number(event.lastEventId);
-    const isAtEnd = messages.scrollHeight - messages.scrollTop - messages.clientHeight < NEAR_EDGE_PX;
-    messages.append(line(JSON.parse(event.data)));
-    if (isAtEnd) messages.scrollTop = messages.scrollHeight;
-  };
-  // The browser does not reconnect by itself after a refusal.
-  stream.onerror = () => {
-    stream.close();
-    retry = setTimeout(follow, RETRY_DELAY_MS);
-  };
+// Says why, if the page cannot use a room with this name.
+function isUsable(name) {
+  try {
+    return Boolean(path(name));
+  } catch (error) {
+    problem.textContent = error.message;
+    return false;
+  }
+}
+
+// A stream would take a second of the few connections that a browser allows to a server.
+async function showNew() {
+  if (last === null) return;
+  const [opening, seen] = [openings, last];
+  const page = await get(`${path()}?after=${seen}&limit=${NEW_MESSAGES_MAX}&read=stale`);
+  // Behind a proxy, a lagging node may have answered. Otherwise the room has begun again.
+  const hasRestarted = page.last < seen && (await get(`${path()}?limit=1`)).last < seen;
+  if (opening !== openings || seen !== last) return;
+  const isDeleted = first <= seen && page.first > seen;
+  if (hasRestarted || isDeleted) return open();
+  if (page.messages.length === 0) return;
+  const isAtEnd = messages.scrollHeight - messages.scrollTop - messages.clientHeight < NEAR_EDGE_PX;
+  // The numbers of a room that was empty can begin anywhere.
+  if (first > seen) [first, oldest] = [page.messages[0].seq, page.first];
+  messages.append(...page.messages.map(line));
+  last = page.messages.at(-1).seq;
+  if (isAtEnd) messages.scrollTop = messages.scrollHeight;
 }
 
 async function loadOlder() {
@@ -109,11 +121,7 @@ async function loadOlder() {
 }
 
 async function showRooms() {
-  const [opening, seen] = [openings, last];
   const listed = (await get("/v1/rooms?read=stale")).rooms;
-  // A stream does not report a deletion. The list then lacks the room, or has a later first message.
-  const isDeleted = first <= seen && (listed.find((one) => one.room === room)?.first ?? Infinity) > seen;
-  if (isDeleted && seen !== null && opening === openings) open();
   const known = new Set(listed.map((one) => one.room)).add(room);
   const names = [...known].sort();
   if (names.join("\n") !== [...rooms.options].map((option) => option.value).join("\n")) {
@@ -126,7 +134,7 @@ async function showMembers() {
   const asked = room;
   const answer = await get(`${membersPath()}?read=stale`).catch((error) => error);
   if (asked !== room || (answer instanceof Error && ![400, 403].includes(answer.status))) return;
-  // A stream does not show its status. Opening the room again shows the denial.
+  // Opening the room again shows the denial.
   if (answer.status === 403 && last !== null) open();
   const names = answer.members ?? [];
   invite.disabled = names.length === 0 && (last === null || first <= last);
@@ -136,11 +144,14 @@ async function showMembers() {
     const button = element("button", { type: "button" }, "Remove ", element("bdi", {}, member));
     Object.assign(button.style, { maxWidth: "100%", overflowWrap: "anywhere" });
     button.onclick = () => {
-      if (names.length > 1 || confirm("Delete the room? Only an admin can.")) changeMember("DELETE", member);
+      const effect = member === SHARED ? "Every user of this page without a certificate loses access to it." : "";
+      const question = names.length > 1 ? `Remove ${member} from ${asked}? ${effect}` : `Delete ${asked}? Only an admin can.`;
+      if (confirm(question)) changeMember("DELETE", member);
     };
     return button;
   }));
-  if (names.length > 0) members.prepend(element("span", { className: "quiet" }, "Private room"));
+  const readers = names.includes(SHARED) ? "every user of this page, the other members" : "its members";
+  if (names.length > 0) members.prepend(element("span", { className: "quiet" }, `Private room: ${readers} and admins can read it.`));
 }
 
 async function changeMember(method, member) {
@@ -155,61 +166,76 @@ async function changeMember(method, member) {
 
 function enter(name) {
   room = name;
-  remember("key", "");
   showRooms().catch(() => {});
   members.replaceChildren();
   members.dataset.names = "";
-  open().then(showMembers);
+  open().then(showMembers).catch(() => {});
 }
 
-// The draft and its key survive a move to another node. The message is then said once, although it is
-// sent twice.
+const authorProblem = element("span", { role: "alert" });
 const form = element("form", {},
-  element("label", { htmlFor: "author" }, "Name"), author,
+  element("label", { htmlFor: "author" }, "Name"), author, authorProblem,
   element("div", { className: "row", style: "flex-basis: 100%" },
     element("label", { htmlFor: "text" }, "Message"), text, element("button", { className: "main" }, "Say")));
-form.onsubmit = async (event) => {
+form.onsubmit = (event) => {
   event.preventDefault();
+  if (text.value.trim() === "" || !isUsable(room)) return;
   problem.textContent = "";
-  const key = recall("key") || crypto.randomUUID();
-  remember("key", key);
-  const said = text.value;
-  try {
-    await send("POST", path(), { name: author.value, text: said }, key);
-  } catch (error) {
-    problem.textContent = error.message;
-    return;
-  }
-  if (text.value === said) {
-    text.value = "";
-    remember("draft", "");
-    remember("key", "");
-  }
+  say({ room, name: author.value, text: text.value });
+  setDraft("");
 };
-text.oninput = () => {
-  remember("draft", text.value);
-  remember("key", "");
+text.onkeydown = (event) => {
+  if (event.key !== "Enter" || event.shiftKey || event.isComposing) return;
+  event.preventDefault();
+  form.requestSubmit();
 };
-author.oninput = () => {
-  remember("name", author.value);
-  remember("key", "");
-};
-text.value = recall("draft");
-author.value = recall("name") || "guest";
+
+function setDraft(draft) {
+  text.value = draft;
+  remember("draft", draft);
+}
+
+// The limit is in bytes. `maxLength` counts characters, and would cut a pasted name.
+function checkAuthor() {
+  const bytes = new TextEncoder().encode(author.value).length;
+  const flaw = `This name is too long: it takes ${bytes} of ${AUTHOR_BYTES_MAX} bytes.`;
+  author.setCustomValidity(bytes > AUTHOR_BYTES_MAX ? flaw : "");
+  authorProblem.textContent = bytes > AUTHOR_BYTES_MAX ? flaw : "";
+}
+
+author.oninput = checkAuthor;
+keep(text, "draft");
+keep(author, "name");
+checkAuthor();
 messages.onscroll = () => loadOlder().catch(() => {});
-document.addEventListener("visibilitychange", () => last !== null && follow());
+addEventListener("hashchange", () => recall("room") && recall("room") !== room && enter(recall("room")));
 rooms.onchange = () => enter(rooms.value);
 newRoom.onclick = () => {
   const name = prompt("Name of the room");
   if (name) enter(name);
 };
 invite.onclick = () => {
-  const member = prompt("Name of the member. Only members can use this room.");
+  const member = prompt(`Name of the member. Admins and all members can use this room. If ${SHARED} is a member, ` +
+    "every user of this page can.");
   if (member) changeMember("POST", member);
 };
 
 section.append(element("div", { className: "row" }, element("label", { htmlFor: "room" }, "Room"), rooms, newRoom, invite),
   members, messages, form, problem);
+const say = addOutbox(section, "unsaved", {
+  describe: (said) => `${said.name} in ${said.room}: ${said.text}`,
+  request: (said) => ["POST", path(said.room), { name: said.name, text: said.text }],
+  done: () => showNew().catch(() => {}),
+  // The text returns to its field, unless that would mix it with another one.
+  refused(said, error) {
+    if (text.value !== "" || said.room !== room) return false;
+    setDraft(said.text);
+    problem.textContent = error.message;
+    return true;
+  },
+});
+section.append(hint);
+repeat(MESSAGES_INTERVAL_MS, showNew);
 repeat(ROOMS_INTERVAL_MS, showRooms);
 repeat(ROOMS_INTERVAL_MS, showMembers);
 open();

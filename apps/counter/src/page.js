@@ -1,5 +1,5 @@
 // The counters, on the page of a node.
-import { addPaging, addSection, element, get, repeat, send } from "/page/0.js";
+import { addOutbox, addPaging, addSection, element, get, keep, repeat, segment } from "/page/0.js";
 
 const INTERVAL_MS = 250;
 
@@ -9,12 +9,15 @@ const empty = element("p", { className: "quiet" });
 const name = element("input", { id: "counter-name", required: true, value: "hits", size: 12 });
 const problem = element("p", { className: "wide" });
 problem.setAttribute("role", "alert");
+keep(name, "counter");
 
-async function increment(counter) {
+const pathOf = (counter) => `/v1/counters/${segment(counter)}/incr`;
+
+function increment(counter) {
   problem.textContent = "";
   try {
-    await send("POST", `/v1/counters/${encodeURIComponent(counter)}/incr`);
-    await show();
+    pathOf(counter);
+    addChange(counter);
   } catch (error) {
     problem.textContent = error.message;
   }
@@ -52,4 +55,13 @@ form.onsubmit = (event) => {
   increment(name.value);
 };
 section.append(element("table", {}, body), empty, form, problem);
+const addChange = addOutbox(section, "increments", {
+  describe: (counter) => `Add 1 to ${counter}`,
+  request: (counter) => ["POST", pathOf(counter), {}],
+  done: () => show().catch(() => {}),
+  refused(counter, error) {
+    problem.textContent = error.message;
+    return true;
+  },
+});
 repeat(INTERVAL_MS, show);

@@ -1,7 +1,8 @@
 // The page of a node: shows the live state of the cluster, and moves to another node if this one fails.
 // Scripts of services import the exported functions from "/page/0.js".
 
-const { node, token } = document.querySelector("meta[name=server]").dataset;
+const { node } = document.querySelector("meta[name=server]").dataset;
+let { token } = document.querySelector("meta[name=server]").dataset;
 
 // The node that serves this page.
 export const me = Number(node);
@@ -15,7 +16,7 @@ export function urlOf(path) {
 }
 
 const LOST_AFTER_MS = 2000;
-const CUT_OFF_MS = 3000;
+const CUT_OFF_MS = 5000;
 const PROBE_TIMEOUT_MS = 1000;
 const ROUND_TRIP_MAX_MS = 2000;
 const HISTORY_MS = 60_000;
@@ -23,9 +24,12 @@ const SLOTS_SHOWN = 16;
 const CHANGES_SHOWN = 8;
 const MESSAGES_SHOWN = 3; // For each link and state.
 const ROWS_SHOWN = 20; // On one page of a list.
-const REPEATS = 20;
+const REPEAT_FOR_MS = 300_000;
 const REPEAT_DELAY_MS = 500;
 const ANSWER_TIMEOUT_MS = 10_000;
+const NO_ANSWER = 0; // In place of a status.
+const TYPING_PAUSE_MS = 1500;
+const ADDRESS_DELAY_MS = 200;
 
 const byId = (id) => document.getElementById(id);
 
@@ -45,17 +49,56 @@ export function addSection(title) {
   return section;
 }
 
+// A name as a part of a path. A browser would resolve "." and "..", and so call another path.
+export function segment(name) {
+  if (name === "." || name === "..") throw new Error(`A browser cannot use the name "${name}": choose another one.`);
+  return encodeURIComponent(name);
+}
+
 // The part of the address after "#" keeps what another node needs to continue this page.
+const memory = new URLSearchParams(location.hash.slice(1));
+let addressTimer = null;
+
 export function recall(key) {
-  return new URLSearchParams(location.hash.slice(1)).get(key) ?? "";
+  return memory.get(key) ?? "";
 }
 
 export function remember(key, value) {
   if (recall(key) === value) return;
-  const kept = new URLSearchParams(location.hash.slice(1));
-  if (value) kept.set(key, value);
-  else kept.delete(key);
-  history.replaceState(null, "", `#${kept}`);
+  if (value) memory.set(key, value);
+  else memory.delete(key);
+  updateAddress();
+}
+
+// Browsers refuse frequent changes of the address.
+function updateAddress() {
+  clearTimeout(addressTimer);
+  addressTimer = setTimeout(() => history.replaceState(null, "", `#${memory}`), ADDRESS_DELAY_MS);
+}
+
+addEventListener("hashchange", () => {
+  for (const [key, value] of new URLSearchParams(location.hash.slice(1))) memory.set(key, value);
+  updateAddress();
+});
+
+const keptFields = new Map();
+
+// Lets a text field keep its text and its cursor when the page continues at another node.
+export function keep(field, key) {
+  keptFields.set(field, key);
+  field.value = memory.get(key) ?? field.value;
+  field.addEventListener("input", () => {
+    memory.set(key, field.value);
+    updateAddress();
+  });
+  const [focused, start, end] = recall("focus").split(" ");
+  if (focused !== key) return;
+  remember("focus", "");
+  // The caller has yet to add the field to the page.
+  queueMicrotask(() => {
+    field.focus();
+    field.setSelectionRange(Number(start), Number(end));
+  });
 }
 
 // A time limit: `floorMs`, or a number of round trips from here through this node to its farthest peer.
@@ -69,27 +112,128 @@ function limitMs(floorMs, roundTrips) {
 
 // Reads from this node. Fails with the message of the node.
 export async function get(path) {
-  return answerOf(await fetch(urlOf(path), { signal: AbortSignal.timeout(limitMs(ANSWER_TIMEOUT_MS, 24)) }));
+  return answerOf(await call(path));
 }
 
-// Sends a change. It runs once, although it is repeated if the cluster is busy or has no leader.
+let sendsWaiting = 0;
+
+// Sends a change. It runs once, although it is repeated while the node or the cluster cannot answer.
+// If `key` is null, it is sent only once. An error has `isRefusal` if the change had no effect.
 export async function send(method, path, body = {}, key = crypto.randomUUID()) {
-  const headers = { "Content-Type": "application/json", "X-Page-Token": token, "Idempotency-Key": key };
-  for (let repeat = 1; ; repeat += 1) {
-    const signal = AbortSignal.timeout(limitMs(ANSWER_TIMEOUT_MS, 24));
-    const response = await fetch(urlOf(path), { method, headers, signal, body: JSON.stringify(body) });
-    if (![429, 502, 503, 504].includes(response.status) || repeat === REPEATS) return answerOf(response);
-    await new Promise((resolve) => setTimeout(resolve, REPEAT_DELAY_MS));
+  const options = { method, body: JSON.stringify(body), headers: { "Content-Type": "application/json" } };
+  if (key !== null) options.headers["Idempotency-Key"] = key;
+  const end = Date.now() + REPEAT_FOR_MS;
+  byId("waiting").hidden = ++sendsWaiting === 0;
+  try {
+    for (;;) {
+      try {
+        return answerOf(await callWithToken(path, options));
+      } catch (error) {
+        const isTemporary = [NO_ANSWER, 429, 502, 503, 504].includes(error.status);
+        if (!isTemporary || key === null || Date.now() > end) throw error;
+      }
+      await new Promise((resolve) => setTimeout(resolve, REPEAT_DELAY_MS));
+    }
+  } finally {
+    byId("waiting").hidden = --sendsWaiting === 0;
   }
 }
 
-async function answerOf(response) {
-  const text = await response.text();
-  if (response.ok) return JSON.parse(text, exactly);
+// A node has a new token after each start. A reload would get it too, but would interrupt the user.
+async function callWithToken(path, options) {
+  const sent = token;
+  const answer = await call(path, { ...options, headers: { ...options.headers, "X-Page-Token": sent } });
+  if (answer.response.status !== 403) return answer;
+  const page = new DOMParser().parseFromString((await call("/")).text, "text/html");
+  token = page.querySelector("meta[name=server]")?.dataset.token ?? token;
+  return token === sent ? answer : callWithToken(path, options);
+}
+
+async function call(path, options = {}) {
+  try {
+    const signal = AbortSignal.timeout(limitMs(ANSWER_TIMEOUT_MS, 24));
+    const response = await fetch(urlOf(path), { ...options, signal });
+    return { response, text: await response.text() };
+  } catch (cause) {
+    throw Object.assign(new Error("The node does not answer.", { cause }), { status: NO_ANSWER });
+  }
+}
+
+function answerOf({ response, text }) {
+  const { ok, status, headers } = response;
+  if (ok) return JSON.parse(text, exactly);
   // The error of a proxy is no JSON.
-  const isJson = response.headers.get("Content-Type")?.includes("json");
-  const message = isJson ? JSON.parse(text).error : `The server answers with status ${response.status}.`;
-  throw Object.assign(new Error(message), { status: response.status });
+  const isJson = headers.get("Content-Type")?.includes("json");
+  const { error, code } = isJson ? JSON.parse(text) : { error: `The server answers with status ${status}.` };
+  const isRefusal = [400, 403, 409, 413].includes(status) && code !== "outcome_unknown";
+  throw Object.assign(new Error(error), { status, isRefusal });
+}
+
+// Adds a list of the changes that are not saved yet to a section, and returns the function that adds a
+// change. They are sent in order. A change is any JSON value, and `kind` has these functions for it:
+// `describe` returns its text, `request` its method, path and body, and `done` is told that it is
+// saved. `refused` gets the error too, and returns whether the change can leave the list.
+export function addOutbox(section, key, kind) {
+  const list = element("ul", { className: "outbox" });
+  list.setAttribute("aria-live", "polite");
+  section.append(list);
+  let entries = [];
+  let sending = null;
+  const save = () => remember(key, entries.length ? JSON.stringify(entries.map(({ change, id }) => ({ change, id }))) : "");
+  const remove = (entry) => {
+    entries = entries.filter((other) => other !== entry);
+    entry.item.remove();
+    save();
+  };
+  const showEntry = (entry, state, buttons = {}) => entry.item.replaceChildren(
+    element("div", { className: "wide" }, element("bdi", {}, kind.describe(entry.change))),
+    element("div", { className: "row" }, element("span", { className: "quiet wide" }, state),
+      ...Object.entries(buttons).map(([title, act]) => element("button", { onclick: () => act(entry) }, title))));
+  const hold = (entry, state) => showEntry(entry, state, { "Send again": queue, Discard: remove });
+  const add = (change, id) => {
+    const entry = { change, id, item: element("li"), isQueued: false };
+    entries.push(entry);
+    list.append(entry.item);
+    return entry;
+  };
+  function queue(entry) {
+    entry.isQueued = true;
+    showEntry(entry, "Waiting for an earlier change.", { Cancel: remove });
+    save();
+    sendNext();
+  }
+  async function sendNext() {
+    const entry = entries.find((one) => one.isQueued);
+    if (sending || !entry) return;
+    sending = entry;
+    showEntry(entry, "Waiting for the cluster.");
+    try {
+      await send(...kind.request(entry.change), entry.id);
+      remove(entry);
+      kind.done(entry.change);
+    } catch (error) {
+      if (!error.isRefusal) hold(entry, `This may or may not have been saved: ${error.message}`);
+      else if (kind.refused(entry.change, error)) remove(entry);
+      else {
+        // The cluster would answer the old key with the same refusal.
+        entry.id = crypto.randomUUID();
+        hold(entry, `Not saved: ${error.message}`);
+        save();
+      }
+    }
+    entry.isQueued = false;
+    sending = null;
+    sendNext();
+  }
+  // Any link can put changes into the address, so only the user may send those.
+  try {
+    for (const { change, id } of JSON.parse(recall(key) || "[]")) {
+      hold(add(change, id), "This may not have been saved. If you send it again, it is saved only once.");
+    }
+  } catch {
+    entries.forEach(remove);
+  }
+  return (change) => queue(add(change, crypto.randomUUID()));
 }
 
 // An integer above 2^53 becomes a BigInt, because a number would be rounded.
@@ -106,6 +250,7 @@ export function addPaging(section, load) {
   let last = "";
   const search = element("input", { type: "search", placeholder: "Name begins with", size: 16 });
   search.setAttribute("aria-label", "Search: the name begins with");
+  keep(search, `search-${section.getAttribute("aria-labelledby")}`);
   const [back, forward] = ["Previous", "Next"].map((title) => element("button", { disabled: true }, title));
   // One request at a time, so that an old answer cannot replace a newer one.
   let loading = Promise.resolve();
@@ -150,44 +295,62 @@ export function onStatus(listener) {
   listeners.push(listener);
 }
 
-// The connection to this node, and the way to another one.
+let knownFaults = {};
+
+// Says what has happened to nodes that do not answer, such as `{ 2: "killed" }`. The page then shows
+// that, instead of its guesses.
+export function explainFaults(faults) {
+  knownFaults = faults;
+}
+
+// The connection to this node, and the way to another one. This is the only stream of the page, because
+// all windows of a browser share six connections to a server.
 
 let stream = null;
 let lastEvent = Date.now();
 let lastState = null;
 let lastStateAt = null;
 const pages = new Map(); // The last known address of the page of each node.
-let cutOffSince = null;
-let isLeaving = false;
+let lostSince = null; // Since when the stream delivers nothing.
+let outvotedSince = null; // Since when this node has no quorum, although enough others answer the page.
+let isProbing = false;
+let typedAt = 0;
+let leftAt = null;
 
 function connect() {
+  stream?.close();
   lastEvent = Date.now();
   stream = new EventSource(urlOf("/v1/status?follow"));
-  // If the node has refused the stream, the timer below moves the page. That limits the rate of moves.
-  stream.onerror = () => {
-    if (!lastState) return;
-    showAge();
-    leave(`Node ${lastState.node} does not answer.`);
-  };
+  // The timer below reconnects.
+  stream.onerror = () => stream.close();
   stream.onmessage = (event) => {
     lastEvent = lastStateAt = Date.now();
+    lostSince = null;
     document.body.classList.remove("old");
     const state = JSON.parse(event.data);
     for (const one of state.nodes) if (one.http) pages.set(one.node, one.http);
     show(state);
-    checkQuorum(state);
+    warn(hasQuorum(state) ? "" : "No quorum: changes cannot be saved, and what this page shows may be old.");
     lastState = state;
     for (const listener of listeners) listener(state);
   };
 }
 
-setInterval(() => {
+setInterval(async () => {
+  if (document.hidden) return;
   // Before its first event, the node connects to peers whose distance the page does not know.
   const isStarting = lastState === null && stream.readyState === EventSource.OPEN;
   const limit = limitMs(isStarting ? ANSWER_TIMEOUT_MS : LOST_AFTER_MS, 8);
-  if (document.hidden || Date.now() - lastEvent <= limit) return;
-  showAge();
-  leave(`Node ${lastState?.node ?? me} does not answer.`);
+  const isLost = stream.readyState === EventSource.CLOSED || Date.now() - lastEvent > limit;
+  if (isLost) {
+    lostSince ??= Date.now();
+    showAge();
+    warn(`Node ${lastState?.node ?? me} does not answer. Looking for another node.`);
+  }
+  if (isProbing) return;
+  isProbing = true;
+  await (isLost ? findNode() : checkIsolation());
+  isProbing = false;
 }, 500);
 
 // Greys the page, and says how old its data is. No node is shown as leading or working any more.
@@ -208,6 +371,7 @@ function setText(target, text) {
 // A browser allows few connections to a server, so hidden pages have none.
 document.addEventListener("visibilitychange", () => {
   stream.close();
+  lostSince = outvotedSince = null;
   if (!document.hidden) connect();
 });
 
@@ -216,46 +380,65 @@ function warn(text) {
   byId("warning").hidden = !text;
 }
 
-function checkQuorum(state) {
-  const { reached, needed } = state.nodes.find((one) => one.node === state.node)?.reach ?? {};
-  if (!(reached < needed)) {
-    cutOffSince = null;
-    remember("left", "");
-    return warn("");
-  }
-  cutOffSince ??= Date.now();
-  // The findings have the numbers.
-  const text = `Node ${state.node} is cut off.`;
-  if (Date.now() - cutOffSince > limitMs(CUT_OFF_MS, 10)) leave(text, false);
-  else warn(`${text} What this page shows may be old.`);
+const reachOf = (state) => state.nodes.find((one) => one.node === state.node)?.reach ?? {};
+
+// Whether the node that has sent this state reaches enough others to save a change.
+export function hasQuorum(state) {
+  const { reached, needed } = reachOf(state);
+  return !(reached < needed);
 }
 
-// Continues at the first node that answers, which can be this one after a restart. A browser does not
-// show the answer of another node to this page, but reports whether there is one.
-async function leave(reason, canStay = true) {
-  if (isLeaving) return;
-  isLeaving = true;
-  const left = recall("left").split(" ");
-  const isOther = ([other, url]) => other !== me && url !== base && !left.includes(`${other}`);
-  const candidates = [...pages].filter(isOther).map(([, url]) => url);
-  if (canStay) candidates.push(base);
-  warn(`${reason} Looking for another node.`);
-  const probe = async (url) => {
-    const signal = AbortSignal.timeout(limitMs(PROBE_TIMEOUT_MS, 5));
-    const answer = await fetch(`${url}/livez`, { mode: "no-cors", cache: "no-store", signal });
-    // A proxy also answers if all nodes are down. Its error page would replace this page.
-    if (answer.status >= 500) throw new Error("no node works");
-    return url;
-  };
-  const found = await Promise.any(candidates.map(probe)).catch(() => null);
-  if (found === null) {
-    setTimeout(() => (isLeaving = false), 500);
-  } else {
-    stream.close();
-    if (!canStay) remember("left", [...left, me].join(" ").trim());
-    if (found === base) location.reload();
-    else location.replace(`${found}/${location.hash}`);
-  }
+// A browser does not show the answer of another node to this page, but reports whether there is one.
+async function probe(url) {
+  const signal = AbortSignal.timeout(limitMs(PROBE_TIMEOUT_MS, 5));
+  const answer = await fetch(`${url}/livez`, { mode: "no-cors", cache: "no-store", signal });
+  // A proxy also answers if all nodes are down.
+  if (answer.status >= 500) throw new Error("no node works");
+  return url;
+}
+
+const otherPages = () => [...pages].filter(([other, url]) => other !== me && url !== base).map(([, url]) => url);
+
+// Connects to this node again if it answers. Continues at another one if it does not, or if it has
+// delivered no state for long, as during a slow start.
+async function findNode() {
+  const isAlive = await probe(base).catch(() => null);
+  if (lostSince === null || document.hidden) return;
+  if (isAlive) connect();
+  if (isAlive && Date.now() - lostSince < limitMs(ANSWER_TIMEOUT_MS, 24)) return;
+  const found = await Promise.any(otherPages().map(probe)).catch(() => null);
+  if (found && lostSince !== null) leave(found);
+}
+
+// A node without a quorum has failed only if the others can have one without it. Nodes that have just
+// returned answer the page before they reach this node, so that has to last.
+async function checkIsolation() {
+  const isCutOff = () => lastState !== null && !hasQuorum(lastState);
+  const probes = isCutOff() ? await Promise.allSettled(otherPages().map(probe)) : [];
+  const found = probes.flatMap((one) => one.value ?? []);
+  if (!isCutOff() || found.length < reachOf(lastState).needed) outvotedSince = null;
+  else if (Date.now() - (outvotedSince ??= Date.now()) > limitMs(CUT_OFF_MS, 10)) leave(found[0]);
+}
+
+// Keys that are pressed while the other page loads would be lost, so this waits for a pause.
+function leave(url) {
+  const isUnderWay = leftAt !== null && Date.now() - leftAt < limitMs(ANSWER_TIMEOUT_MS, 24);
+  if (isUnderWay || Date.now() - typedAt < TYPING_PAUSE_MS) return;
+  leftAt = Date.now();
+  const carried = new URLSearchParams(memory);
+  const field = document.activeElement;
+  if (keptFields.has(field)) carried.set("focus", `${keptFields.get(field)} ${field.selectionStart} ${field.selectionEnd}`);
+  clearTimeout(addressTimer);
+  location.replace(`${url}/#${carried}`);
+}
+
+// The address to which the page is moving lacks this input.
+for (const name of ["input", "submit"]) {
+  document.addEventListener(name, () => {
+    typedAt = Date.now();
+    if (leftAt !== null) window.stop();
+    leftAt = null;
+  }, { capture: true });
 }
 
 // The picture of the cluster.
@@ -279,9 +462,18 @@ function showReasons(nodes, findings) {
   setText(byId("reasons"), nodes.filter(isNew).map((one) => `Node ${one.node}: ${one.why}.`).join(" "));
 }
 
+// A node that is "cut off" has answered, so it runs. Its peers may be the ones that have failed.
+function explained(one) {
+  if (one.state === "cut off") return { ...one, state: knownFaults[one.node] ?? "no quorum" };
+  return one.state === "down" && knownFaults[one.node] ? { ...one, state: knownFaults[one.node], why: null } : one;
+}
+
 function show(state) {
   // Behind a proxy, a node of an earlier release may answer. It sends no findings.
-  const { leader, nodes, suspects, headline, failovers, findings = [], survives } = state;
+  const { leader, suspects, headline, failovers, survives } = state;
+  const nodes = state.nodes.map(explained);
+  const causes = Object.entries(knownFaults).map(([broken, fault]) => ({ node: Number(broken), text: `was ${fault}` }));
+  const findings = [...causes, ...(state.findings ?? []).filter((one) => !knownFaults[one.node])];
   // Screen readers read each change of the health, but not of the load.
   const [up, leads, ...load] = headline.split(", ");
   setText(byId("leader"), leads ? `${up}, ${leads}` : up);
@@ -342,7 +534,7 @@ function addRow(node) {
   const [state, applied, gaps, roundTrip, write, suspects] = cells;
   const row = element("tr", {},
     element("th", { scope: "row" }, `${node}`),
-    element("td", {}, state),
+    element("td", { className: "state" }, state),
     element("td", { className: "number" }, applied),
     element("td", { className: "marks" }, shown, " ", gaps),
     element("td", { className: "number" }, roundTrip),
@@ -409,7 +601,7 @@ function showRing(leader, nodes) {
     ring.replaceChildren(...links, svg("g", { id: "messages" }), ...circles);
   }
   for (const one of nodes) {
-    const isDown = ["down", "cut off", "stopped", "unknown"].includes(one.state);
+    const isDown = !one.up || ["cut off", "stopped", "unknown"].includes(one.state);
     const group = byId(`node-${one.node}`);
     group.setAttribute("class", `node ${isDown ? "down" : one.node === leader ? "leads" : ""}`);
     group.querySelector(".label").textContent = one.state;

@@ -1,5 +1,7 @@
 // The controls of a demo, on the page of a node.
-import { addSection, element, get, onStatus, recall, remember, send } from "/page/0.js";
+import { addSection, element, explainFaults, get, onStatus, recall, remember, repeat, send } from "/page/0.js";
+
+const INTERVAL_MS = 250;
 
 const section = addSection("Break the cluster");
 const target = element("select", { id: "target" }, element("option", { value: "" }, "the leader"));
@@ -7,10 +9,13 @@ const policy = element("button", {}, "Switch the election policy");
 const problem = element("p", { className: "wide quiet" }, "The counter must keep rising.");
 problem.setAttribute("role", "status");
 
+let results = 0; // The number of the result that was shown last.
+
 async function act(action, node) {
   try {
-    await send("POST", "/v1/demo", { action, node: node ? Number(node) : null });
-    problem.textContent = `Requested: ${action}${node ? ` node ${node}` : ""}`;
+    problem.textContent = "Waiting for the demo.";
+    // A repeat would break a further node.
+    await send("POST", "/v1/demo", { action, node: node ? Number(node) : null }, null);
   } catch (error) {
     problem.textContent = error.message;
   }
@@ -37,4 +42,11 @@ onStatus(({ nodes }) => {
   }
 });
 
-get("/v1/demo").then((demo) => (policy.textContent = `Election policy: ${demo.full_name} (switch)`));
+repeat(INTERVAL_MS, async () => {
+  const { full_name, report } = await get("/v1/demo");
+  const title = `Election policy: ${full_name} (switch)`;
+  if (policy.textContent !== title) policy.textContent = title;
+  explainFaults(report.faults);
+  if (report.results !== results) problem.textContent = report.result;
+  results = report.results;
+});
