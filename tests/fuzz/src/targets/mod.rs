@@ -308,7 +308,7 @@ pub fn event_id(input: &[u8]) -> bool {
 pub fn json_input(input: &[u8]) -> bool {
     let text = String::from_utf8_lossy(input);
     let Ok(value) = parse_json::<serde_json::Value>("input", &text) else { return false };
-    assert_eq!(serde_json::from_str(text.trim_start_matches('\u{feff}')).ok(), Some(value));
+    assert_eq!(serde_json::from_str(&text).ok(), Some(value));
     true
 }
 
