@@ -40,7 +40,7 @@ impl<S: StateMachine> Driver<S> {
     /// The date of the first leader, as the time since 1970: 15 January 2027.
     pub const DATE: Duration = Duration::from_secs(1_800_000_000);
 
-    /// A new cluster with its first leader.
+    /// A cluster with its first leader, before [`switch_framework`](Self::switch_framework).
     pub fn new() -> Self {
         Self::in_version(S::VERSION)
     }

@@ -38,15 +38,23 @@ impl<S: StateMachine> Default for Local<S> {
 }
 
 impl<S: StateMachine> Local<S> {
-    /// A new cluster with its first leader.
+    /// A new cluster with its first leader, which follows the rules of this release.
     pub fn new() -> Self {
         Self::in_version(S::VERSION)
     }
 
-    /// The same for a cluster that runs an older version of the service until
-    /// [`upgrade`](Self::upgrade).
+    /// A cluster that runs an older version of the service until [`upgrade`](Self::upgrade).
     #[track_caller]
     pub fn in_version(version: u32) -> Self {
+        let mut local = Self::with_old_rules(version);
+        local.driver.switch_framework();
+        local
+    }
+
+    /// A cluster with this version of the service that follows the rules of release 0.2.0, until
+    /// [`Driver::switch_framework`]. The old slots of an upgraded cluster replay by those rules.
+    #[track_caller]
+    pub fn with_old_rules(version: u32) -> Self {
         Local { driver: Driver::in_version(version), sessions: BTreeMap::new() }
     }
 

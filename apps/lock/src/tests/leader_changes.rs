@@ -189,8 +189,7 @@ fn a_high_version_keeps_the_old_rule_until_the_framework_switches() {
 #[test]
 fn ticks_follow_the_shortest_ttl_and_end_with_the_last_session() {
     let mut service = paxos_testkit::Local::<LockServiceV2>::new();
-    assert_eq!(service.driver().log.len(), 1, "tests of users rely on the numbers of slots");
-    service.driver().switch_framework();
+    assert_eq!(service.driver().log.len(), 2, "tests of users rely on the numbers of slots");
     let tick_in = |service: &paxos_testkit::Local<LockServiceV2>| {
         service.state().next_deadline().map(|due| due.since(service.time()))
     };

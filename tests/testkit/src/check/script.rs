@@ -53,7 +53,6 @@ impl Script {
         let mut script = Script::default();
         let ended = panics::catch(|| {
             let mut local = Local::<S>::new();
-            local.driver().switch_framework();
             script.take_log(&mut local);
             for step in steps {
                 // The value with a panic belongs to the script.

@@ -72,3 +72,26 @@ fn timers_with_the_same_deadline_all_run_on_time() {
     alarms.advance(2 * HOUR);
     assert_eq!(alarms.take_events::<Option<Duration>>("late"), [Some(Duration::ZERO); 3]);
 }
+
+/// Replies whether it runs by the rules of this release.
+#[derive(Default, Serialize, Deserialize)]
+struct Rules;
+
+impl StateMachine for Rules {
+    type Command = ();
+    type Reply = bool;
+    type Query = ();
+    type Answer = ();
+
+    fn apply(&mut self, context: &mut Context<'_>, (): ()) -> bool {
+        context.framework_version() == paxos_core::FrameworkVersion::LATEST
+    }
+
+    fn query(&self, (): ()) {}
+}
+
+#[test]
+fn only_a_test_that_asks_for_them_gets_old_rules() {
+    assert!(Local::<Rules>::new().execute(()) && Local::<Rules>::in_version(1).execute(()));
+    assert!(!Local::<Rules>::with_old_rules(1).execute(()));
+}
