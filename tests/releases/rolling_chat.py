@@ -3,7 +3,7 @@
 import re
 from pathlib import Path
 
-from deployment import PATIENT, Deployment, require, until
+from deployment import ADMIN, PATIENT, Deployment, require, until
 from rolling import NODES, await_health, await_new_framework, await_versions
 
 
@@ -40,6 +40,12 @@ def roll_chat(old: Path, new: Path, folder: Path) -> None:
         await_new_framework(cluster, new)
         await_newest_service(cluster, new)
         say_and_delete()
+        cluster.run(f"invite plans bob {PATIENT}", new)
+        for member in ("bob", "client"):
+            cluster.run(f"remove plans {member} {ADMIN}", new)
+        for program in (old, new):
+            late = cluster.attempt(f"say plans late {PATIENT}", program)
+            require(late.returncode != 0, "a private room that has ended takes a message")
         print(f"  {len(said)} messages: both followers have each one once, in order")
 
 

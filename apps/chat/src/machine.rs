@@ -33,8 +33,9 @@ const TOPIC_PREFIX: &str = "room/";
 const NO_MESSAGES: MessageIds = MessageIds { first: 1, last: 0 };
 
 /// The chat service. Since version 3, a room can be private, and a new room begins above the ids
-/// of all forgotten rooms. A service that contains this one must forward [`StateMachine::allows`]
-/// and [`StateMachine::query_for`], or no room is private.
+/// of all forgotten rooms. Since version 4, the name of a private room stays closed after the room
+/// has ended. A service that contains this one must forward [`StateMachine::allows`] and
+/// [`StateMachine::query_for`], or no room is private.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct ChatService(pub(crate) Chat);
@@ -46,6 +47,9 @@ pub struct Chat {
     rooms: BTreeMap<String, Room>,
     /// The members of each private room.
     members: BTreeMap<String, MemberList>,
+    /// The names of private rooms that have ended. Only an admin can add one, and none is ever
+    /// forgotten, because a late message to it would be public.
+    closed: BTreeSet<String>,
 }
 
 /// A command that changes the rooms.
@@ -93,7 +97,8 @@ pub enum ChatCommand {
         member: String,
     },
     /// Removes a member from a private room. Only an admin can remove the last one, which deletes
-    /// the room. The reply has the ids of the deleted messages. Since version 3.
+    /// the room, and closes its name until an admin invites again. The reply has the ids of the
+    /// deleted messages. Since version 3.
     Remove {
         /// The name of the room.
         room: String,
@@ -242,7 +247,7 @@ fn private_topic_prefix(room: &str) -> String {
 
 impl StateMachine for ChatService {
     const NAME: &'static str = "chat";
-    const VERSION: u32 = 3;
+    const VERSION: u32 = 4;
     const STREAMS_SNAPSHOTS: bool = true;
     type Command = ChatCommand;
     type Reply = Result<MessageIds, ChatError>;
@@ -272,7 +277,7 @@ impl StateMachine for ChatService {
             }
             ChatCommand::Delete { room } => self.0.delete(&room),
             ChatCommand::Invite { room, member } => self.0.invite(context, &room, member),
-            ChatCommand::Remove { room, member } => self.0.remove(&room, &member),
+            ChatCommand::Remove { room, member } => self.0.remove(context, &room, &member),
         }
     }
 
@@ -398,14 +403,14 @@ impl Chat {
 
 impl Serialize for Chat {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        StoredChat::join(&self.rooms, &self.members).serialize(serializer)
+        StoredChat::join(&self.rooms, &self.members, &self.closed).serialize(serializer)
     }
 }
 
 impl From<StoredChat<'_>> for Chat {
     fn from(stored: StoredChat<'_>) -> Self {
-        let (rooms, members) = stored.split();
-        Chat { rooms, members }
+        let (rooms, members, closed) = stored.split();
+        Chat { rooms, members, closed }
     }
 }
 

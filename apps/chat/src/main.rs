@@ -49,7 +49,8 @@ enum Command {
     Invite(ChangeRoomMember),
     /// Remove a member from a private room
     ///
-    /// Only an admin can remove the last member. That deletes the room and its messages.
+    /// Only an admin can remove the last member. That deletes the room and its messages. The name
+    /// then stays closed until an admin invites again. Exit 1 if it was no member.
     #[command(after_help = membership::REMOVE_EXAMPLES)]
     Remove(ChangeRoomMember),
     Who(ListRoomMembers),

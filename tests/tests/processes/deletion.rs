@@ -52,7 +52,7 @@ fn a_follower_continues_after_its_room_was_deleted() {
 /// A new cluster that stays at version 2 of the chat until the settings of node 1 are removed.
 fn chat_of_version_2() -> Cluster {
     let mut cluster = Cluster::with_http("chat", &["init"]);
-    cluster.edit("service_version = 3", "service_version = 2");
+    cluster.edit("service_version = 4", "service_version = 2");
     for node in 1..=3 {
         let config = NodeConfig::load(&cluster.file(), NodeId(node), None).unwrap();
         let mut identity = config.inspect().unwrap().identity().clone();

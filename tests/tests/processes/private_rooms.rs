@@ -29,7 +29,8 @@ fn a_private_room_serves_only_its_present_members() {
     run(&cluster, &ada, "say plans first").assert_ok();
     tail.wait_for_line("first");
     let mistyped = run(&cluster, &ada, "remove plans bbo");
-    assert!(mistyped.assert_ok().starts_with("client/bbo was not a member of plans"));
+    mistyped.assert_failed(1);
+    assert!(mistyped.stdout.starts_with("client/bbo was not a member of plans"));
     let removed = run(&cluster, &ada, "remove plans bob");
     assert_eq!(removed.assert_ok(), "client/bob is no longer a member of plans");
     run(&cluster, &ada, "say plans second").assert_ok();

@@ -18,7 +18,7 @@ fn every_app_prints_its_versions() {
     for app in APPS {
         let output = SampleCluster::empty(app).run("--version");
         let service = match app {
-            "chat" => "service version 3",
+            "chat" => "service version 4",
             "lock" => "service version 5",
             _ => "service version 2",
         };

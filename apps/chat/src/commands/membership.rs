@@ -81,7 +81,8 @@ pub struct RoomMembers<'a> {
 }
 
 impl ChangeRoomMember {
-    /// Adds or removes the member. It is no error if that changes nothing.
+    /// Adds or removes the member. The removal of a name that was no member exits with 1, because
+    /// the member that was meant still has its access.
     ///
     /// # Errors
     /// Client errors, or an error if a limit is reached.
@@ -109,7 +110,7 @@ impl ChangeRoomMember {
             }
         };
         output.result(escaped(&text), &change)?;
-        Ok(Exit::Done)
+        Ok(if is_unknown { Exit::CheckFailed } else { Exit::Done })
     }
 }
 
@@ -124,7 +125,10 @@ impl ListRoomMembers {
             Ok(members(client, room, self.read.apply_to(client)?).await?)
         })?;
         if answer.is_empty() {
-            output.message(format_args!("{} is not private", escaped(room)));
+            output.message(format_args!(
+                "{} has no members: it is public, closed or unused",
+                escaped(room)
+            ));
         }
         let lines: Vec<_> = answer.iter().map(|member| escaped(member)).collect();
         print_read(output, &lines.join("\n"), &RoomMembers { room, members: answer }, source)?;

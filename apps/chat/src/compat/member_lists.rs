@@ -1,9 +1,10 @@
 //! The encodings of the state and of the queries are released, also as parts of other services.
 //! They know only rooms. So a list of members is stored and read as a room with one message for
-//! each member. Its name has spaces, which no release accepts for a real room.
+//! each member. Its name has spaces, which no release accepts for a real room. The list of a
+//! closed name has no messages.
 
 use std::borrow::Cow;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
@@ -28,23 +29,34 @@ pub(crate) struct StoredChat<'a> {
 }
 
 impl<'a> StoredChat<'a> {
-    pub(crate) fn join(rooms: &'a ByName<Room>, members: &ByName<MemberList>) -> Self {
+    pub(crate) fn join(
+        rooms: &'a ByName<Room>,
+        members: &ByName<MemberList>,
+        closed: &BTreeSet<String>,
+    ) -> Self {
         let rooms = rooms.iter().map(|(name, room)| (name.clone(), Cow::Borrowed(room)));
         let lists = members.iter().map(|(name, list)| (list_name(name), Cow::Owned(as_room(list))));
-        StoredChat { rooms: rooms.chain(lists).collect() }
+        let closed = closed.iter().map(|name| (list_name(name), Cow::Owned(Room::default())));
+        StoredChat { rooms: rooms.chain(lists).chain(closed).collect() }
     }
 
-    pub(crate) fn split(self) -> (ByName<Room>, ByName<MemberList>) {
+    /// The rooms, the members of the private ones, and the closed names.
+    pub(crate) fn split(self) -> (ByName<Room>, ByName<MemberList>, BTreeSet<String>) {
         let mut rooms = BTreeMap::new();
         let mut members = BTreeMap::new();
+        let mut closed = BTreeSet::new();
         for (name, room) in self.rooms {
-            if let Some(name) = listed_room(&name) {
-                members.extend(as_list(&room).map(|list| (name.to_owned(), list)));
-            } else {
+            let Some(listed) = listed_room(&name) else {
                 rooms.insert(name, room.into_owned());
+                continue;
+            };
+            if let Some(list) = as_list(&room) {
+                members.insert(listed.to_owned(), list);
+            } else {
+                closed.insert(listed.to_owned());
             }
         }
-        (rooms, members)
+        (rooms, members, closed)
     }
 }
 

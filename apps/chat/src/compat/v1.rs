@@ -67,7 +67,7 @@ impl StateMachine for Chat {
     fn allows(&self, caller: AccessContext<'_>, access: Access<'_, Command, Query>) -> bool {
         match access {
             Access::Command(Command::Say { room, .. } | Command::SayByHttp { room, .. }) => {
-                self.admits(caller, room)
+                self.may_say(caller, room)
             }
             Access::Query(query) => self.rule(caller, Access::Query(query)),
             Access::Watch(topics) => self.rule(caller, Access::Watch(topics)),

@@ -13,7 +13,8 @@ use crate::members::{MEMBERS_MAX, MemberList, check_invited, is_identity};
 use crate::room::Room;
 
 impl Chat {
-    /// The access rule. It needs no version, because earlier versions have no private rooms.
+    /// The access rule. It needs no version, because earlier versions have no private rooms and no
+    /// closed names.
     pub(crate) fn rule(
         &self,
         caller: AccessContext<'_>,
@@ -27,16 +28,17 @@ impl Chat {
             {
                 caller.is_admin()
             }
-            // After the end of a room, a late message of a former member would be public.
+            // Only an admin could open the name again.
             Access::Command(ChatCommand::Remove { room, member })
                 if self.members.get(room).is_some_and(|list| list.has_only(member)) =>
             {
                 caller.is_admin()
             }
             Access::Command(
-                ChatCommand::Say { room, .. }
-                | ChatCommand::SayByHttp { room, .. }
-                | ChatCommand::Delete { room }
+                ChatCommand::Say { room, .. } | ChatCommand::SayByHttp { room, .. },
+            ) => self.may_say(caller, room),
+            Access::Command(
+                ChatCommand::Delete { room }
                 | ChatCommand::Invite { room, .. }
                 | ChatCommand::Remove { room, .. },
             ) => self.admits(caller, room),
@@ -50,8 +52,9 @@ impl Chat {
         }
     }
 
-    pub(crate) fn admits(&self, caller: AccessContext<'_>, room: &str) -> bool {
-        self.members.get(room).is_none_or(|list| list.admits(caller))
+    /// Even the message of an admin to a closed name is denied, because it would be public.
+    pub(crate) fn may_say(&self, caller: AccessContext<'_>, room: &str) -> bool {
+        !self.closed.contains(room) && self.admits(caller, room)
     }
 
     pub(super) fn invite(
@@ -68,6 +71,7 @@ impl Chat {
         if !self.members.contains_key(room) && !self.may_create(context.identity) {
             return Err(ChatError::TooMany);
         }
+        self.closed.remove(room);
         let list = self.members.entry(room.to_owned()).or_insert_with(|| MemberList {
             topic: format!("{}{}.{}", private_topic_prefix(room), context.slot.0, context.index),
             creator: context.identity.to_owned(),
@@ -80,7 +84,12 @@ impl Chat {
         Ok(NO_MESSAGES)
     }
 
-    pub(super) fn remove(&mut self, name: &str, member: &str) -> Result<MessageIds, ChatError> {
+    pub(super) fn remove(
+        &mut self,
+        context: &Context<'_>,
+        name: &str,
+        member: &str,
+    ) -> Result<MessageIds, ChatError> {
         check_name(name)?;
         let Some(list) = self.members.get_mut(name) else { return Ok(NO_MESSAGES) };
         list.identities.remove(member);
@@ -88,12 +97,22 @@ impl Chat {
             return Ok(NO_MESSAGES);
         }
         self.members.remove(name);
+        if context.version >= 4 {
+            self.closed.insert(name.to_owned());
+        }
         let deleted = self.delete(name)?;
-        // Everybody can now read the hash of the room. It would confirm a guess of the messages.
+        // The next users of the name can read its hash. It would confirm a guess of a message.
         if let Some(room) = self.rooms.get_mut(name) {
             *room = Room::after(room.last());
         }
         Ok(deleted)
+    }
+
+    fn admits(&self, caller: AccessContext<'_>, room: &str) -> bool {
+        match self.members.get(room) {
+            Some(list) => list.admits(caller),
+            None => caller.is_admin() || !self.closed.contains(room),
+        }
     }
 
     fn may_create(&self, creator: &str) -> bool {

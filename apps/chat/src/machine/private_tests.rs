@@ -123,18 +123,46 @@ fn a_room_that_has_ended_shows_nothing_to_the_next_users_of_its_name() {
     let (mut chat, events) = plans();
     assert_eq!(chat.execute(remove("plans", BOB)), Ok(NO_MESSAGES));
     assert_eq!(chat.execute_as(ADMIN, remove("plans", ADA)), Ok(MessageIds { first: 1, last: 1 }));
+    assert!(!chat.may_watch(EVE, &events));
+    chat.execute_as(ADMIN, invite("plans", EVE)).unwrap();
     let digest = chat.query_as(EVE, Query::Digest { room: "plans".to_owned(), upto: 1 });
     assert_eq!(digest, Answer::Digest(Digest { first: 2, last: 1, chain: Some(CHAIN_BEGINS) }));
     assert!(!chat.may_watch(EVE, &events));
-    chat.execute_as(ADMIN, invite("plans", EVE)).unwrap();
-    assert!(!chat.may_watch(EVE, &events));
+}
+
+/// The private room `plans` of Ada has ended in this version, and has never had a message.
+fn ended_in(version: u32) -> Local<ChatService> {
+    let mut chat = Local::<ChatService>::in_version(version);
+    chat.execute(invite("plans", ADA)).unwrap();
+    chat.execute_as(ADMIN, remove("plans", ADA)).unwrap();
+    chat.restart();
+    chat
+}
+
+#[test]
+fn the_name_of_a_room_that_has_ended_is_closed_until_an_administrator_invites() {
+    let mut chat = ended_in(ChatService::VERSION);
+    chat.execute_as(ADMIN, ChatCommand::Delete { room: "plans".to_owned() }).unwrap();
+    for caller in [ADA, EVE, ADMIN] {
+        assert_eq!(chat.try_execute_as(caller, say("plans")).unwrap_err(), DENIED, "{caller}");
+    }
+    assert_eq!(chat.try_execute_as(EVE, invite("plans", EVE)).unwrap_err(), DENIED);
+    assert_eq!(chat.try_query_as(EVE, history("plans")).unwrap_err(), DENIED);
+    chat.execute_as(ADMIN, invite("plans", ADA)).unwrap();
+    chat.restart();
+    assert_eq!(chat.execute(say("plans")), Ok(MessageIds { first: 1, last: 1 }));
+}
+
+#[test]
+fn version_3_frees_the_name_of_a_room_that_has_ended() {
+    assert_eq!(ended_in(3).execute(say("plans")), Ok(MessageIds { first: 1, last: 1 }));
 }
 
 #[test]
 fn members_and_private_rooms_have_limits() {
     let mut chat = Local::<ChatService>::new();
     let room = "x".repeat(NAME_MAX);
-    let member = |number: usize| format!("client/{number:0MEMBER_NAME_MAX$}");
+    let member = |number: usize| format!("user/{number:0MEMBER_NAME_MAX$}");
     (1..MEMBERS_MAX)
         .for_each(|number| assert!(chat.execute(invite(&room, &member(number))).is_ok()));
     assert_eq!(chat.execute(invite(&room, BOB)), Err(ChatError::Count { count: 501 }));
@@ -201,7 +229,7 @@ fn random_changes_of_members_survive_snapshots() {
 
 #[test]
 fn a_name_that_no_caller_can_have_is_not_invited() {
-    let mut chat = Local::<ChatService>::new();
+    let mut chat = Local::<ChatService>::with_old_rules(3);
     assert!(chat.execute(invite("plans", "client/one,two")).is_ok(), "the rule of old slots");
     chat.driver().switch_framework();
     let long = format!("client/{}", "x".repeat(65));

@@ -124,6 +124,8 @@ impl ChatRequest {
             lines: (0..count).map(line).collect(),
         };
         let delete = |room| ChatCommand::Delete { room: room_name(room) };
+        let ended = format!("ended-{}", room % 2);
+        let identity = format!("client/{client}");
         match kind {
             Kind::Say => vec![say(room, count)],
             // Excluded: a chosen name as the author. Each simulated client has a certificate, whose
@@ -134,10 +136,14 @@ impl ChatRequest {
                 vec![ChatCommand::SayByHttp { room, name, node: NodeId(1), line: line(0) }]
             }
             // Excluded: messages and denials in private rooms. The rule needs complete nodes, as in
-            // `tests/tests/simulated/rights.rs`. Here, members must survive snapshots and replays.
+            // `tests/tests/simulated/rights.rs`. Here, members and closed names must survive
+            // snapshots and replays.
             Kind::Delete if count > 0 => vec![
                 ChatCommand::Invite { room: "private".into(), member: format!("user/{room}") },
                 ChatCommand::Remove { room: "private".into(), member: format!("user/{client}") },
+                // The creator is the only member, so this ends the room.
+                ChatCommand::Invite { room: ended.clone(), member: identity.clone() },
+                ChatCommand::Remove { room: ended, member: identity },
                 delete(room),
             ],
             Kind::Delete => vec![delete(room)],
