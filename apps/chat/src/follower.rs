@@ -71,6 +71,8 @@ pub struct Follower {
     config: ClientConfig,
     room: String,
     start: Start,
+    /// Each node must have applied the slots below this one before the follower reads from it.
+    needed: Slot,
     nodes: NodeRing,
     client: Client,
     /// Consecutive failures of nodes.
@@ -104,6 +106,7 @@ impl Follower {
             config,
             room: room.to_owned(),
             start,
+            needed: Slot(0),
             nodes,
             client,
             watcher,
@@ -117,6 +120,11 @@ impl Follower {
             news: VecDeque::new(),
             notes: VecDeque::new(),
         })
+    }
+
+    /// Reads only from a state that has applied all slots below `next`.
+    pub fn read_from(&mut self, next: Slot) {
+        self.needed = next;
     }
 
     /// The address of the current node.
@@ -161,6 +169,7 @@ impl Follower {
     /// Reads the next page or waits for an event. Returns the reason if the follower must leave the
     /// node.
     async fn listen(&mut self) -> Result<Option<String>, ClientError> {
+        self.client.read_from(self.needed);
         let Some(cursor) = &mut self.cursor else { return self.begin().await.map(|()| None) };
         if !cursor.is_caught_up() {
             let read = read_page(&self.client, &self.room, cursor).await?;

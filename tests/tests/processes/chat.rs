@@ -67,13 +67,11 @@ fn every_documented_command_has_its_exact_output() {
     assert_eq!(lines.len(), 2, "{lines:?}");
     assert!(lines[0].starts_with("#1 ") && lines[0].ends_with(" client  who wants some?"));
     assert!(lines[1].ends_with(r" client  me\u{1b}[2J"), "{lines:?}");
-    // Stale reads need all nodes to be up to date.
-    cluster.await_caught_up();
     let before = run(&cluster, &["history", "logs", "--before", "3", "--limit", "1", "-o", "json"]);
     let page: Vec<Value> =
         before.assert_ok().lines().map(|line| serde_json::from_str(line).unwrap()).collect();
     assert_eq!((&page[0]["seq"], &page[0]["text"]), (&2.into(), &"m2".into()));
-    assert_eq!((&page[1]["caught_up_to"], &page[1]["read"]), (&3.into(), &"stale".into()));
+    assert_eq!((&page[1]["caught_up_to"], &page[1]["read"]), (&3.into(), &"linearizable".into()));
 
     let tail = run(&cluster, &["tail", "logs", "-n", "2", "--via", "2"]);
     assert_eq!(tail.assert_ok().lines().count(), 2, "{tail:?}");
@@ -94,13 +92,29 @@ fn every_documented_command_has_its_exact_output() {
 }
 
 #[test]
+fn a_node_without_a_quorum_answers_only_reads_that_may_be_stale() {
+    let mut cluster = Cluster::started_app(CHAT);
+    say(&cluster, "tea", 1, 1, "");
+    cluster.await_caught_up();
+    cluster.kill(2);
+    cluster.kill(3);
+    let reads = [&["history", "tea"][..], &["tail", "tea"], &["verify", "tea"], &["rooms"]];
+    let waiting = reads.map(|read| cluster.spawn(&[read, &["--timeout", "1s"]].concat()));
+    for (read, process) in reads.into_iter().zip(waiting) {
+        assert_eq!(process.wait().code, Some(69), "{read:?}");
+        let stale = run(&cluster, &[read, &["--read", "stale"]].concat());
+        assert!(stale.assert_ok().contains("#1"), "{stale:?}");
+    }
+}
+
+#[test]
 fn verify_compares_only_nodes_that_store_messages() {
     let mut cluster = Cluster::started_app_with_layout(CHAT, RoleLayout::Separate);
     assert_eq!(run(&cluster, &["say", "tea", "hi"]).assert_ok(), "#1");
     let verified = run(&cluster, &["verify", "--all-nodes", "tea"]);
     assert_eq!(verified.assert_ok(), "identical to #1 on 3 of 3", "of six, three are witnesses");
     cluster.kill_all();
-    let output = cluster.run(&["tail", "tea", "--timeout", "3s"]);
+    let output = cluster.run(&["tail", "tea", "--read", "stale", "--timeout", "3s"]);
     output.assert_error(69, &["could not read from any node", "left "]);
 }
 

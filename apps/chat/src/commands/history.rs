@@ -13,14 +13,13 @@ const EXAMPLES: &str = "\
 Examples:
   chat history tea
   chat history tea --before 88210 --limit 50
-  chat history tea --read linearizable -o json";
+  chat history tea --read stale -o json";
 
 /// Print the messages of a room, oldest first
 ///
-/// By default, any node answers from its own state, which may be out of date. The output says how
-/// recent it is. Times are UTC, from the clock of the client that sent the message.
+/// Times are UTC, from the clock of the client that sent the message.
 #[derive(Args, Debug)]
-#[command(after_help = EXAMPLES, mut_arg("level", |level| level.default_value("stale")))]
+#[command(after_help = EXAMPLES)]
 pub struct ShowHistory {
     /// Name of the room
     #[arg(value_parser = parse_room)]

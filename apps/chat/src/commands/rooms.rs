@@ -19,11 +19,11 @@ const EXAMPLES: &str = "\
 Examples:
   chat rooms
   chat rooms -o json --via 127.0.0.1:7402
-  chat rooms --read linearizable --cluster my-cluster/cluster.toml";
+  chat rooms --read stale --cluster my-cluster/cluster.toml";
 
 /// Print all rooms, with their newest and oldest message and the time of the newest
 #[derive(Args, Debug)]
-#[command(after_help = EXAMPLES, mut_arg("level", |level| level.default_value("stale")))]
+#[command(after_help = EXAMPLES)]
 pub struct ListRooms {
     #[command(flatten)]
     read: ReadOption,

@@ -1,14 +1,18 @@
 //! `tail`: prints the newest messages of a room and, with `-f`, new ones as they arrive.
 
+use chat::client::history;
 use chat::cursor::RoomUpdate;
 use chat::follower::{Follower, FollowerEvent, Start};
+use chat::room::Span;
 use clap::Args;
+use paxos_actors::client::ReadLevel;
 use paxos_app::app::block_on;
 use paxos_app::exit::{Exit, Fault};
-use paxos_app::options::Common;
+use paxos_app::options::{Common, ReadOption};
 use paxos_app::outage::with_outage_reports;
 use paxos_app::output::Output;
 use paxos_app::signals::while_read;
+use paxos_net::client::ReadSource;
 use paxos_net::{Client, ClientConfig};
 use tokio::time::{Instant, timeout_at};
 
@@ -39,7 +43,7 @@ pub struct TailRoom {
     room: String,
 
     /// Continue with new messages as they arrive
-    #[arg(short, long)]
+    #[arg(short, long, conflicts_with_all = ["level", "at_least"])]
     follow: bool,
 
     /// Number of existing messages to print first
@@ -49,6 +53,9 @@ pub struct TailRoom {
     /// Start with the message of this number, or with the oldest message
     #[arg(long, value_name = "ID|start", value_parser = parse_from)]
     from: Option<u64>,
+
+    #[command(flatten)]
+    read: ReadOption,
 
     #[command(flatten)]
     common: Common,
@@ -61,18 +68,33 @@ impl TailRoom {
     /// If the room does not exist or no node answers. With `-f`, only permanent errors.
     pub fn run(&self, output: &Output) -> anyhow::Result<Exit> {
         block_on(while_read(async {
-            if !self.follow {
-                return self.follow(output).await;
-            }
             // The follower leaves the node of `--via` if it fails.
             let client = Client::new(ClientConfig { via: None, ..self.common.client_config()? })?;
-            with_outage_reports(&client, output, self.follow(output)).await
+            if self.follow {
+                return with_outage_reports(&client, output, self.follow(None, output)).await;
+            }
+            let confirmed = self.confirm(&client).await;
+            client.close().await;
+            self.follow(Some(confirmed?), output).await
         }))
     }
 
-    async fn follow(&self, output: &Output) -> anyhow::Result<Exit> {
+    /// The oldest state that fulfils `--read`. The follower itself asks no quorum.
+    async fn confirm(&self, client: &Client) -> anyhow::Result<ReadSource> {
+        let level = self.read.apply_to(client)?;
+        if level == ReadLevel::Stale {
+            return Ok(ReadSource { level, next: self.read.first_unneeded(), behind_ms: None });
+        }
+        Ok(history(client, &self.room, (Span::Before(u64::MAX), 0), level).await?.source)
+    }
+
+    /// `confirmed` is `None` with `-f`, which receives the missing messages later.
+    async fn follow(&self, confirmed: Option<ReadSource>, output: &Output) -> anyhow::Result<Exit> {
         let start = self.from.map_or(Start::Newest(self.lines), Start::At);
         let mut follower = Follower::new(self.common.client_config()?, &self.room, start)?;
+        if let Some(confirmed) = confirmed {
+            follower.read_from(confirmed.next);
+        }
         // Why the follower has left its last node, until it finds one that works.
         let mut trouble = None;
         let mut deadline = Instant::now() + self.common.timeout;
@@ -106,8 +128,13 @@ impl TailRoom {
                     if self.follow
                         && trouble.is_some()
                         && newest.source.behind_ms.is_none_or(|behind| behind > CURRENT_MS) => {}
-                FollowerEvent::CaughtUp(newest) => {
+                FollowerEvent::CaughtUp(mut newest) => {
                     trouble = None;
+                    if let Some(confirmed) = confirmed
+                        && confirmed.level != ReadLevel::Stale
+                    {
+                        newest.source = ReadSource { next: newest.source.next, ..confirmed };
+                    }
                     print_caught_up(output, &self.room, newest)?;
                     if !self.follow {
                         follower.close().await;

@@ -7,7 +7,7 @@ use chat::room::{Digest, PAGE_MESSAGES_MAX, Span};
 use clap::Args;
 use paxos_actors::client::ReadLevel;
 use paxos_app::exit::{Exit, Fault};
-use paxos_app::options::Common;
+use paxos_app::options::{Common, ReadOption};
 use paxos_app::output::Output;
 use paxos_app::timestamp::time_of_day;
 use paxos_net::client::Client;
@@ -35,8 +35,11 @@ pub struct VerifyRoom {
     room: String,
 
     /// Compare the room on all nodes
-    #[arg(long, conflicts_with = "via")]
+    #[arg(long, conflicts_with_all = ["via", "level", "at_least"])]
     all_nodes: bool,
+
+    #[command(flatten)]
+    read: ReadOption,
 
     #[command(flatten)]
     common: Common,
@@ -114,9 +117,10 @@ impl VerifyRoom {
 
     /// Reads all messages of one node page by page and verifies their hashes.
     async fn check(&self, client: &Client, output: &Output) -> anyhow::Result<Exit> {
-        let stale = ReadLevel::Stale;
         let Digest { first: mut from, last: upto, .. } =
-            digest(client, &self.room, 0, stale).await?.answer;
+            digest(client, &self.room, 0, self.read.apply_to(client)?).await?.answer;
+        // A client never reads an older state than before, so the other reads need no quorum.
+        let stale = ReadLevel::Stale;
         if from > upto {
             return Err(missing_room(&self.room).into());
         }

@@ -539,8 +539,13 @@ impl ReadOption {
         if self.at_least > 0 && self.level != ReadLevel::Stale {
             return Err(Fault::usage("--at-least requires --read stale"));
         }
-        client.read_from(Slot(self.at_least).next());
+        client.read_from(self.first_unneeded());
         Ok(self.level)
+    }
+
+    /// The first slot that `--at-least` does not ask for.
+    pub fn first_unneeded(self) -> Slot {
+        Slot(self.at_least).next()
     }
 }
 
