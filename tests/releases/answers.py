@@ -22,9 +22,14 @@ class Answer(TypedDict):
 
 
 def answer(cluster: Deployment, line: str) -> Answer:
-    result = cluster.attempt(f"-o json {line}")
+    # These reads of the chat were stale by default until 0.5.0.
+    was_stale = line.split()[0] in ("history", "tail", "rooms") and "--read" not in line
+    read = " --read stale" if was_stale and cluster.is_since("0.6.0") else ""
+    result = cluster.attempt(f"-o json {line}{read}")
     output = [json.loads(text) for text in result.stdout.splitlines()]
-    return {"line": line, "code": result.returncode, "output": output}
+    # Until 0.5.0, `disk_kv` exited with 0 after a failed comparison.
+    differed = '"reply":{"Differs"' in result.stdout and not cluster.is_since("0.6.0")
+    return {"line": line, "code": 1 if differed else result.returncode, "output": output}
 
 
 def ask(cluster: Deployment, lines: list[str]) -> list[Answer]:

@@ -5,6 +5,7 @@ from pathlib import Path
 from contents import call, create_table, entries_in, listing, statement
 from deployment import ADMIN, PATIENT, Deployment, require, until
 from rolling import NODES, await_health, await_new_framework
+from rolling_chat import await_newest_service
 
 DATABASES = {"disk_kv": "keys", "sql": "data.sqlite"}
 
@@ -56,6 +57,7 @@ def roll_store(old: Path, new: Path, folder: Path) -> None:
         for node in NODES:
             restart(node, new, first)
         await_new_framework(cluster, new)
+        await_newest_service(cluster, new)
         for node in NODES:
             restart(node, new, final)
         print(f"  the database is {first} before the switch, and {final} after it")

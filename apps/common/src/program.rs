@@ -93,13 +93,14 @@ pub fn program<S: StateMachine>() -> Program<S> {
 
 /// The program of the service `S`. Without any option, it is [`main`].
 #[must_use]
-pub struct Program<S> {
+pub struct Program<S: StateMachine> {
     name: &'static str,
     version: &'static str,
     preset: Preset,
     nodes: NodeSetup<S>,
     serve: Option<Serve>,
     conversion: Option<StateConversion>,
+    is_failure: fn(&S::Reply) -> bool,
     /// Whether the command line is that of the process, so that a child would run the same command.
     has_process_words: bool,
 }
@@ -167,6 +168,7 @@ impl<S: StateMachine> Program<S> {
             nodes: NodeSetup::with_routes(Routes::NONE),
             serve: None,
             conversion: None,
+            is_failure: |_| false,
             has_process_words: false,
         }
     }
@@ -179,6 +181,11 @@ impl<S: StateMachine> Program<S> {
     /// Sets the defaults of the clusters that `init`, `restore` and `dev` create.
     pub fn preset(self, preset: Preset) -> Self {
         Program { preset, ..self }
+    }
+
+    /// Lets `command` exit with 1 for these replies, as it does for an `Err`.
+    pub fn failures(self, is_failure: fn(&S::Reply) -> bool) -> Self {
+        Program { is_failure, ..self }
     }
 
     /// Adds a path to the HTTP server of each node: see [`NodeBuilder::route`].
@@ -325,7 +332,7 @@ impl<S: StateMachine> Program<S> {
                 dev.run_with_restarts(output)
             }
             BuiltIn::Dev(dev) => dev.run(preset, &self.nodes, output),
-            BuiltIn::Command(command) => command.run::<S>(output),
+            BuiltIn::Command(command) => command.run::<S>(self.is_failure, output),
             BuiltIn::Query(query) => query.run::<S>(output),
             BuiltIn::Cluster(ClusterCommand::Serve(command)) if let Some(serve) = self.serve => {
                 serve(command)

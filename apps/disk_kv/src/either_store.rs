@@ -57,6 +57,7 @@ impl EitherStore {
 
 impl DiskStateMachine for EitherStore {
     const NAME: &'static str = Store::NAME;
+    const VERSION: u32 = Store::VERSION;
     const SPARE_COPIES: u64 = ReadyStore::SPARE_COPIES;
     type Config = KvConfig;
     type View = EitherView;

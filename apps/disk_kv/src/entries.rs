@@ -5,13 +5,14 @@ use std::ops::Bound;
 use paxos_actors::{Context, Encoding};
 use paxos_kv::{KvReader, KvService, KvTransaction, QueryContext, ServiceRefusal};
 
-use crate::messages::{ENTRY_MAX, StoreCommand, StoreQuery, StoreReply};
+use crate::messages::{ENTRY_MAX, StoreCommand, StoreQuery, StoreReply, VERSION};
 
 #[non_exhaustive]
 pub struct Entries;
 
 impl KvService for Entries {
     const NAME: &'static str = "disk_kv";
+    const VERSION: u32 = VERSION;
     const ENCODING: Encoding = Encoding::Compact;
     type Command = StoreCommand;
     type Reply = StoreReply;
@@ -20,7 +21,7 @@ impl KvService for Entries {
 
     fn apply(
         keys: &mut KvTransaction,
-        _: &mut Context<'_>,
+        context: &mut Context<'_>,
         command: StoreCommand,
     ) -> Result<StoreReply, ServiceRefusal> {
         let (key, value) = match command {
@@ -36,7 +37,9 @@ impl KvService for Entries {
             },
         };
         match value {
-            Some(value) if key.len() + value.len() > ENTRY_MAX => return Ok(StoreReply::TooLarge),
+            Some(value) if key.len() + value.len() > ENTRY_MAX => {
+                return StoreReply::TooLarge.in_version(context.version);
+            }
             Some(value) => keys.put(key, value)?,
             None => keys.delete(key),
         }

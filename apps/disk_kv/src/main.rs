@@ -3,12 +3,12 @@
 
 use std::process::ExitCode;
 
-use disk_kv::EitherStore;
+use disk_kv::{EitherStore, StoreReply};
 use paxos_actors::OnDisk;
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
-    paxos_app::main::<OnDisk<EitherStore>>()
+    paxos_app::program::<OnDisk<EitherStore>>().failures(|reply| *reply != StoreReply::Done).run()
 }

@@ -1,9 +1,13 @@
 //! The commands and queries of the store.
 
+use paxos_actors::ServiceRefusal;
 use serde::{Deserialize, Serialize};
 
 /// The most bytes of a key with its value. A range ends after this many, so each answer fits.
 pub const ENTRY_MAX: usize = 256 << 10;
+
+/// Version 2 refuses an entry that is too large.
+pub(crate) const VERSION: u32 = 2;
 
 #[derive(Debug, Serialize, Deserialize)]
 pub enum StoreCommand {
@@ -32,7 +36,10 @@ pub enum StoreCommand {
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum StoreReply {
     Done,
-    Differs { present: Option<String> },
+    Differs {
+        present: Option<String>,
+    },
+    /// Only in version 1.
     TooLarge,
 }
 
@@ -52,5 +59,16 @@ pub enum StoreQuery {
 impl StoreCommand {
     pub(crate) fn adds_data(&self) -> bool {
         !matches!(self, Self::Delete { .. } | Self::CompareAndSet { value: None, .. })
+    }
+}
+
+impl StoreReply {
+    /// The outcome of a command in this version of the service.
+    pub(crate) fn in_version(self, version: u32) -> Result<Self, ServiceRefusal> {
+        if self == Self::TooLarge && version >= 2 {
+            let reason = format!("a key with its value may have at most {ENTRY_MAX} bytes");
+            return Err(ServiceRefusal::new(reason));
+        }
+        Ok(self)
     }
 }

@@ -9,7 +9,7 @@ use paxos_actors::database::DatabaseDamage;
 use paxos_actors::{Context, DiskStateMachine};
 use redb::{ReadTransaction, ReadableDatabase, ReadableTable, Table, TableDefinition};
 
-use crate::messages::{ENTRY_MAX, StoreCommand, StoreQuery, StoreReply};
+use crate::messages::{ENTRY_MAX, StoreCommand, StoreQuery, StoreReply, VERSION};
 
 pub(crate) const FILE: &str = "store.redb";
 
@@ -59,6 +59,7 @@ impl Store {
 
 impl DiskStateMachine for Store {
     const NAME: &'static str = "disk_kv";
+    const VERSION: u32 = VERSION;
     type Config = StoreConfig;
     type View = ReadTransaction;
     type Command = StoreCommand;
@@ -78,8 +79,12 @@ impl DiskStateMachine for Store {
         Ok((Store { open: Some(open), database }, position))
     }
 
-    fn apply(&mut self, _: &mut Context<'_>, command: StoreCommand) -> io::Result<StoreReply> {
-        match command {
+    fn apply(
+        &mut self,
+        context: &mut Context<'_>,
+        command: StoreCommand,
+    ) -> io::Result<StoreReply> {
+        let reply = match command {
             StoreCommand::Put { key, value } => self.set(&key, Some(&value)),
             StoreCommand::Append { key, value } => {
                 self.set(&key, Some(&(self.get(&key)?.unwrap_or_default() + &value)))
@@ -89,7 +94,8 @@ impl DiskStateMachine for Store {
                 present if present == expected => self.set(&key, value.as_deref()),
                 present => Ok(StoreReply::Differs { present }),
             },
-        }
+        }?;
+        Ok(reply.in_version(context.version)?)
     }
 
     fn adds_data(command: &StoreCommand) -> bool {

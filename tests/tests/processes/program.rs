@@ -48,6 +48,8 @@ fn dev_runs_three_nodes_for_commands_and_queries_and_keeps_their_data() {
         let keyed = call(&["command", text, "--idempotency-key", "k", "-o", "json"]);
         assert_eq!(keyed.assert_ok(), r#"{"v":1,"reply":{"Ok":4}}"#);
     }
+    let differs = call(&["command", r#"{"Set":{"name":"hits","value":9,"if_value":77}}"#]);
+    assert!(differs.code == Some(1) && differs.stdout.starts_with(r#"{"Err":"#), "{differs:?}");
     let misspelt = r#"{"Set":{"name":"hits","value":9,"ifValue":77}}"#;
     call(&["command", misspelt]).assert_error(64, &["ifValue"]);
     run(["dev", "--dir", path_text(&dir)]).assert_error(78, &["run already"]);

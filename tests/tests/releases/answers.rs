@@ -103,11 +103,16 @@ fn read(file: &Path) -> Vec<Recorded> {
     text.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
 }
 
-fn repeat(cluster: &SampleCluster, Recorded { line, code, .. }: &Recorded) -> Value {
+fn repeat(cluster: &SampleCluster, Recorded { line, code, output: old }: &Recorded) -> Value {
     // With the default of 10 s, a lock could expire before the test lists the locks again.
     let ttl = if line.starts_with("acquire") { " --ttl 24h" } else { "" };
-    let output = cluster.run_with_retries(&format!("-o json {line}{ttl}"));
-    assert_eq!(output.code, Some(*code), "{line}: {output:?}");
+    // These reads of the chat were stale by default until 0.5.0.
+    let was_stale = ["history ", "tail ", "rooms "].iter().any(|read| line.starts_with(read));
+    let read = if was_stale && !line.contains("--read") { " --read stale" } else { "" };
+    let output = cluster.run_with_retries(&format!("-o json {line}{ttl}{read}"));
+    // Until 0.5.0, `disk_kv` exited with 0 after a failed comparison.
+    let code = if old[0]["reply"].get("Differs").is_some() { 1 } else { *code };
+    assert_eq!(output.code, Some(code), "{line}: {output:?}");
     output.stdout.lines().map(|line| serde_json::from_str::<Value>(line).unwrap()).collect()
 }
 

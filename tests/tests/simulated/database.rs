@@ -90,7 +90,9 @@ fn the_store_obeys_its_commands_across_a_restart() {
         assert_eq!(store.execute(command), StoreReply::Done);
     }
     assert_eq!(store.execute(swap(None, None)), StoreReply::Differs { present: text("x") });
-    assert_eq!(store.execute(append("a", &"x".repeat(disk_kv::ENTRY_MAX))), StoreReply::TooLarge);
+    let large = || append("a", &"x".repeat(disk_kv::ENTRY_MAX));
+    assert!(store.try_execute(large()).unwrap_err().contains("at most 262144 bytes"));
+    assert_eq!(Local::<OnDisk<Store>>::in_version(1).execute(large()), StoreReply::TooLarge);
     store.restart();
     let values = |query| store.query(query).into_iter().map(|it| it.1).collect::<Vec<_>>();
     assert_eq!(values(range("a", Some("c"), 9)), ["12", "x"]);

@@ -7,8 +7,8 @@ use paxos_actors::http::{BODY_MAX, parse_json, to_json};
 use paxos_core::{IdempotencyKey, StateMachine};
 use paxos_net::ClientError;
 use paxos_net::internal::execute_keyed;
-use serde::Serialize;
-use serde::de::{DeserializeOwned, IgnoredAny};
+use serde::de::{self, DeserializeOwned, Deserializer, IgnoredAny, Visitor};
+use serde::{Serialize, forward_to_deserialize_any};
 
 use crate::cli::escape::escape_json;
 use crate::cli::exit::{Exit, Fault};
@@ -54,8 +54,16 @@ struct Answered<A> {
     answer: A,
 }
 
+/// Finds out whether a type is an enum, or an enum within options and newtypes.
+struct EnumProbe<'a>(&'a mut bool);
+
 impl RunCommand {
-    pub(crate) fn run<S: StateMachine>(&self, output: &Output) -> anyhow::Result<Exit> {
+    /// `is_failure` names the replies that report a failure although they are no `Err`.
+    pub(crate) fn run<S: StateMachine>(
+        &self,
+        is_failure: impl Fn(&S::Reply) -> bool,
+        output: &Output,
+    ) -> anyhow::Result<Exit> {
         let text = read(&self.json)?;
         let command: S::Command = decode(&text, "command")?;
         let reply = self.common.with_client(async |client| match &self.idempotency_key {
@@ -66,8 +74,9 @@ impl RunCommand {
             }
         })?;
         let text = text_of(&reply, "the command ran, but its reply")?;
+        let has_failed = is_err::<S::Reply>(&text) || is_failure(&reply);
         output.result(text, &Replied { reply })?;
-        Ok(Exit::Done)
+        Ok(if has_failed { Exit::CheckFailed } else { Exit::Done })
     }
 }
 
@@ -79,8 +88,52 @@ impl RunQuery {
         })?;
         let text = text_of(&read.answer, "the answer")?;
         print_read(output, &text, &Answered { answer: read.answer }, read.source)?;
-        Ok(Exit::Done)
+        Ok(if is_err::<S::Answer>(&text) { Exit::CheckFailed } else { Exit::Done })
     }
+}
+
+impl<'de> Deserializer<'de> for EnumProbe<'_> {
+    type Error = de::value::Error;
+
+    fn deserialize_any<V: Visitor<'de>>(self, _: V) -> Result<V::Value, Self::Error> {
+        Err(de::Error::custom("a probe has no value"))
+    }
+
+    fn deserialize_enum<V: Visitor<'de>>(
+        self,
+        _: &'static str,
+        _: &'static [&'static str],
+        visitor: V,
+    ) -> Result<V::Value, Self::Error> {
+        *self.0 = true;
+        self.deserialize_any(visitor)
+    }
+
+    fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Self::Error> {
+        visitor.visit_some(self)
+    }
+
+    fn deserialize_newtype_struct<V: Visitor<'de>>(
+        self,
+        _: &'static str,
+        visitor: V,
+    ) -> Result<V::Value, Self::Error> {
+        visitor.visit_newtype_struct(self)
+    }
+
+    forward_to_deserialize_any! {
+        bool i8 i16 i32 i64 i128 u8 u16 u32 u64 u128 f32 f64 char str string bytes byte_buf unit
+        unit_struct seq tuple tuple_struct map struct identifier ignored_any
+    }
+}
+
+/// Whether this JSON of a `T` is the variant `Err`. A map with that key has the same JSON.
+fn is_err<T: DeserializeOwned>(json: &str) -> bool {
+    let mut is_enum = false;
+    if json.starts_with(r#"{"Err":"#) {
+        T::deserialize(EnumProbe(&mut is_enum)).ok();
+    }
+    is_enum
 }
 
 /// The client advises a repeat with the request id, which `command` does not take.
@@ -170,6 +223,14 @@ mod tests {
         ] {
             assert!(set(text).unwrap_err().contains(reason), "{text}: {:?}", set(text));
         }
+    }
+
+    #[test]
+    fn only_the_variant_err_is_a_failure() {
+        type Reply = Result<Result<u8, u8>, u8>;
+        assert!(is_err::<Reply>(r#"{"Err":1}"#) && is_err::<Option<Reply>>(r#"{"Err":1}"#));
+        assert!(!is_err::<Reply>(r#"{"Ok":{"Err":1}}"#));
+        assert!(!is_err::<std::collections::BTreeMap<String, u8>>(r#"{"Err":1}"#));
     }
 
     #[test]
