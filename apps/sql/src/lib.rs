@@ -12,7 +12,8 @@ use paxos_sqlite::{
 };
 use serde::{Deserialize, Serialize};
 
-pub use self::value::SqlValue;
+use self::value::EXACT_VERSION;
+pub use self::value::{Infinity, SqlValue};
 
 /// Enough for an index on about 60 million rows.
 const ADMIN_STEPS: u64 = 1_000_000_000;
@@ -74,8 +75,9 @@ impl SqlQuery {
 
 impl SqlService for SqlText {
     const NAME: &'static str = "sql";
-    /// Version 2 adds parameters by name, and large changes of the schema by administrators.
-    const VERSION: u32 = 2;
+    /// Version 2 adds parameters by name, and large changes of the schema by administrators. In
+    /// version 3, no value changes on its way.
+    const VERSION: u32 = 3;
     /// Each version takes any schema.
     const FILE_VERSION: Option<u32> = Some(1);
     type Command = SqlCommand;
@@ -85,33 +87,39 @@ impl SqlService for SqlText {
 
     fn apply(
         database: &SqlTransaction<'_>,
-        _: &mut Context<'_>,
+        context: &mut Context<'_>,
         SqlCommand { sql, params, named }: SqlCommand,
     ) -> Result<SqlReply, ServiceRefusal> {
+        check_parameters(context.version, &params, &named)?;
         let named = by_name(&named);
         let page = database.named(&named).page(&sql, &listed(&params), None, SqlValue::all_of)?;
-        let SqlPage { columns, rows, changes, next: None, .. } = page else {
+        let SqlPage { columns, mut rows, changes, next: None, .. } = page else {
             return Err(ServiceRefusal::new(format!(
                 "a command may return at most {PAGE_BYTES} bytes"
             )));
         };
+        adapt_rows(context.version, &mut rows);
         Ok(SqlReply { changes, last_insert_rowid: database.last_insert_rowid(), columns, rows })
     }
 
     fn query(
         database: &SqlReader<'_>,
-        _: &QueryContext,
+        context: &QueryContext,
         SqlQuery { sql, params, after, named, cursor }: SqlQuery,
     ) -> Result<Self::Answer, ServiceRefusal> {
+        let version = context.caller().version;
+        check_parameters(version, &params, &named)?;
         let params = listed(&params);
         let named = by_name(&named);
         let database = database.named(&named);
-        Ok(match cursor {
+        let mut page = match cursor {
             Some(cursor) => database.page_of_cursor(&sql, &params, cursor, after, |row| {
                 Ok(row.iter().copied().map(SqlValue::of).collect())
             }),
             None => database.page(&sql, &params, after, SqlValue::all_of),
-        }?)
+        }?;
+        adapt_rows(version, &mut page.rows);
+        Ok(page)
     }
 
     fn schema_steps_max(caller: AccessContext<'_>) -> u64 {
@@ -119,6 +127,10 @@ impl SqlService for SqlText {
     }
 
     fn introduced_in(command: &SqlCommand) -> u32 {
+        let mut values = command.params.iter().chain(command.named.values());
+        if values.any(|value| value.older_form().is_some()) {
+            return EXACT_VERSION;
+        }
         if command.named.is_empty() { 1 } else { 2 }
     }
 
@@ -130,6 +142,29 @@ impl SqlService for SqlText {
             .split(';')
             .filter_map(|statement| statement.split_whitespace().next())
             .all(removes)
+    }
+}
+
+fn check_parameters(
+    version: u32,
+    params: &[SqlValue],
+    named: &BTreeMap<String, SqlValue>,
+) -> Result<(), ServiceRefusal> {
+    if version < EXACT_VERSION {
+        return Ok(());
+    }
+    params.iter().chain(named.values()).try_for_each(SqlValue::check_exact)
+}
+
+/// Gives each value the form that it has in this version.
+fn adapt_rows(version: u32, rows: &mut [Vec<SqlValue>]) {
+    if version >= EXACT_VERSION {
+        return;
+    }
+    for value in rows.iter_mut().flatten() {
+        if let Some(older) = value.older_form() {
+            *value = older;
+        }
     }
 }
 

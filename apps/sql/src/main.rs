@@ -1,8 +1,11 @@
 //! The command line of the SQL database.
 
 use std::io;
+use std::num::IntErrorKind;
 use std::process::ExitCode;
 
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
 use clap::{Args, Subcommand};
 use paxos_actors::client::ClientError;
 use paxos_actors::{ClientOf, OnDisk};
@@ -42,6 +45,9 @@ enum Command {
     #[command(after_help = EXEC_EXAMPLES)]
     Exec(StatementArguments),
     /// Print the result of a statement that only reads, with tabs between the columns
+    ///
+    /// NULL is printed as \N, and a blob as \x and hexadecimal digits. In a text, a backslash is
+    /// doubled, and a tab or a line feed becomes \t or \n.
     #[command(after_help = SELECT_EXAMPLES)]
     Select {
         #[command(flatten)]
@@ -139,6 +145,15 @@ fn parse(argument: &str) -> Result<Parameter, String> {
         Some((name, json)) if !name.contains('"') => (Some(name.to_owned()), json),
         _ => (None, argument),
     };
+    // The parser of JSON would round such an integer to a float.
+    if let Err(error) = json.trim().parse::<i64>()
+        && matches!(error.kind(), IntErrorKind::PosOverflow | IntErrorKind::NegOverflow)
+        && !json.contains(['.', 'e', 'E'])
+    {
+        return Err(
+            r#"an integer of SQLite has 64 bits with a sign; write a text as '"text"'"#.into()
+        );
+    }
     match serde_json::from_str(json) {
         Ok(value) => Ok(Parameter { name, value }),
         Err(error) => Err(format!(r#"{error}; write a text as '"text"'"#)),
@@ -146,15 +161,27 @@ fn parse(argument: &str) -> Result<Parameter, String> {
 }
 
 fn table(columns: &[String], rows: &[Vec<SqlValue>]) -> String {
-    let lines = [line(columns)].into_iter().chain(rows.iter().map(|row| line(row)));
-    lines.collect::<Vec<_>>().join("\n")
+    let mut lines = vec![Vec::from_iter(columns.iter().map(|name| escaped(name))).join("\t")];
+    lines.extend(rows.iter().map(|row| Vec::from_iter(row.iter().map(cell)).join("\t")));
+    lines.join("\n")
 }
 
-fn line(cells: &[impl ToString]) -> String {
-    let cells = cells
-        .iter()
-        .map(|cell| escape_text(&cell.to_string()).replace('\t', "\\t").replace('\n', "\\n"));
-    cells.collect::<Vec<_>>().join("\t")
+/// No text looks like NULL or a blob, because its backslashes are doubled.
+fn cell(value: &SqlValue) -> String {
+    match value {
+        SqlValue::Null => r"\N".to_owned(),
+        SqlValue::Blob { blob: base64 } | SqlValue::RawText { raw_text: base64 }
+            if let Ok(bytes) = BASE64_STANDARD.decode(base64) =>
+        {
+            let digits: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
+            format!(r"\x{digits}")
+        }
+        other => escaped(&other.to_string()),
+    }
+}
+
+fn escaped(text: &str) -> String {
+    escape_text(&text.replace('\\', r"\\")).replace('\t', r"\t").replace('\n', r"\n")
 }
 
 fn main() -> ExitCode {

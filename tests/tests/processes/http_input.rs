@@ -252,6 +252,17 @@ fn only_an_explicit_null_deletes_a_key() {
 }
 
 #[test]
+fn a_command_of_disk_kv_that_stores_nothing_fails() {
+    let cluster = Cluster::for_clients("disk_kv");
+    let mut api = Api(cluster.http_address(1), 0);
+    let put = json!({"Put": {"key": "k", "value": "x".repeat(300_000)}}).to_string();
+    api.refuses("POST /v1/command", &put, 409, "at most 262144 bytes");
+    let swap = r#"{"CompareAndSet":{"key":"k","expected":"old","value":"new"}}"#;
+    assert_eq!(api.ok("POST /v1/command", swap)["reply"], json!({"Differs": {"present": null}}));
+    cluster.run(&["command", swap]).assert_failed(1);
+}
+
+#[test]
 fn sql_parameters_arrive_unchanged_or_are_refused() {
     let cluster = Cluster::for_clients("sql");
     let mut api = Api(cluster.http_address(1), 0);
@@ -260,6 +271,22 @@ fn sql_parameters_arrive_unchanged_or_are_refused() {
     assert_eq!(api.ok("POST /v1/query", &query.to_string())["answer"]["rows"], json!([floats]));
     let printed = cluster.run(&["query", &query.to_string()]);
     assert!(printed.assert_ok().contains(&json!(floats).to_string()));
+
+    let odd = json!([{"real": "-Inf"}, "-Inf", {"raw_text": "/w=="}, {"blob": "/w=="}, 1e19]);
+    let query = json!({"sql": "SELECT ?, ?, ?, ?, ?", "params": odd}).to_string();
+    assert_eq!(api.ok("POST /v1/query", &query)["answer"]["rows"], json!([odd]));
+    assert_eq!(api.ok("POST /v1/command", &query)["reply"]["rows"], json!([odd]));
+    let unsigned = json!({"sql": "SELECT ?", "params": [u64::MAX]}).to_string();
+    for path in ["POST /v1/command", "POST /v1/query"] {
+        api.refuses(path, &unsigned, 409, "an integer of SQLite");
+    }
+    for integer in ["9223372036854775808", "-9223372036854775809", "18446744073709551617"] {
+        cluster.run(&["exec", "SELECT ?", "--param", integer]).assert_error(64, &["64 bits"]);
+    }
+    let alike = r"SELECT NULL, 'NULL', '\N', char(9), '\t', x'00ff', '\x00ff'";
+    let printed = cluster.run(&["select", alike]);
+    let cells: Vec<_> = printed.assert_ok().lines().last().unwrap().split('\t').collect();
+    assert_eq!(cells, [r"\N", "NULL", r"\\N", r"\t", r"\\t", r"\x00ff", r"\\x00ff"]);
 
     let in_hex = r#"{"sql":"SELECT ?","params":[{"blob":"00ff","encoding":"hex"}]}"#;
     api.refuses("POST /v1/command", in_hex, 400, "BASE64");
