@@ -18,6 +18,7 @@ use serde_json::{Map, Value};
 use crate::authorizer::RESERVED;
 use crate::connection::{GuardedConnection, SyncMode};
 use crate::errors::failed;
+use crate::file_labels::FileLabels;
 use crate::loader::{RowLoader, WRITE_OBJECT};
 use crate::position::CommitPosition;
 use crate::rows::{next_row, read_row, write_row};
@@ -44,7 +45,13 @@ impl SqlView {
     pub(crate) fn export(&self, to: &mut dyn Write) -> io::Result<()> {
         let raw = &self.connection.raw;
         let CommitPosition { version, engine, .. } = self.position;
-        write_row(to, &[FORMAT, engine.into(), version.into()].map(ValueRef::Integer))?;
+        let mut header = vec![FORMAT, engine.into(), version.into()];
+        // Release 0.5.0 can neither set labels nor read them, so an export of its data has none.
+        let labels = FileLabels::read(raw).map_err(failed)?;
+        if labels != FileLabels::default() {
+            header.extend(labels.0);
+        }
+        write_row(to, &Vec::from_iter(header.into_iter().map(ValueRef::Integer)))?;
         let schema = Schema::load(raw).map_err(failed)?;
         let objects = format!(
             "SELECT rowid, type, name, tbl_name, rootpage, sql FROM sqlite_master \
@@ -85,10 +92,18 @@ pub(crate) fn import(
     from: &mut dyn BufRead,
 ) -> io::Result<(u32, i32)> {
     use StoredValue::Integer;
-    let [Integer(FORMAT), Integer(engine), Integer(version)] = read_row(from)?[..] else {
-        return Err(io::Error::other("this is no export of SQLite that this program can read"));
+    let unknown = || io::Error::other("this is no export of SQLite that this program can read");
+    let header = read_row(from)?;
+    let [Integer(FORMAT), Integer(engine), Integer(version), ref labels @ ..] = header[..] else {
+        return Err(unknown());
+    };
+    let labels = match *labels {
+        [] => FileLabels::default(),
+        [Integer(first), Integer(second)] => FileLabels([first, second]),
+        _ => return Err(unknown()),
     };
     let loader = RowLoader::open(file, syncs)?;
+    labels.write(loader.connection()).map_err(failed)?;
     let mut objects = Vec::new();
     while let Some(row) = next_row(from)? {
         objects.push(row);

@@ -48,6 +48,7 @@ mod errors;
 mod export;
 #[allow(unsafe_code, reason = "rusqlite does not wrap these functions of SQLite")]
 mod ffi;
+mod file_labels;
 mod functions;
 mod guard;
 mod loader;
@@ -91,3 +92,8 @@ pub mod internal {
     pub use crate::catalog::{FUNCTIONS, FunctionClass, MODULES, PRAGMAS};
     pub use crate::tokens::{StatementSpan, statements};
 }
+
+const _: () = assert!(
+    option_env!("LIBSQLITE3_FLAGS").is_none(),
+    "unset LIBSQLITE3_FLAGS: with other options of SQLite, nodes could get different results"
+);

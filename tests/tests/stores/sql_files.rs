@@ -31,15 +31,18 @@ const LIBRARY: &str = "
     END;
     INSERT INTO shelves VALUES ('top');
     INSERT INTO books (shelf, title) VALUES ('top', 'red fox'), ('TOP', x'00ff'), (NULL, 'gone');
-    DELETE FROM books WHERE id = 3; DELETE FROM log WHERE what = 1; ANALYZE";
+    DELETE FROM books WHERE id = 3; DELETE FROM log WHERE what = 1; ANALYZE;
+    PRAGMA user_version = 7; PRAGMA application_id = -9";
 
-const CONTENTS: [&str; 6] = [
+const CONTENTS: [&str; 8] = [
     "SELECT name, sql FROM sqlite_master WHERE name NOT LIKE 'sqlite_stat%' ORDER BY name",
     "SELECT * FROM books, shelves, sqlite_sequence",
     "SELECT rowid, * FROM log",
     "SELECT rowid FROM words('red')",
     "SELECT * FROM boxes WHERE low < 5",
     "PRAGMA integrity_check",
+    "PRAGMA user_version",
+    "PRAGMA application_id",
 ];
 
 fn open(file: &Path) -> Connection {
@@ -53,7 +56,7 @@ fn file_with(folder: &Path, sql: &str) -> PathBuf {
     file
 }
 
-fn contents(file: &Path) -> [String; 6] {
+fn contents(file: &Path) -> [String; 8] {
     let plain = open(file);
     CONTENTS.map(|sql| {
         let mut select = plain.prepare(sql).unwrap();

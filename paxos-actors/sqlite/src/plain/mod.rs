@@ -20,6 +20,7 @@ use self::source::SourceDatabase;
 use crate::connection::{STACK_BYTES, SyncMode};
 use crate::errors::failed;
 use crate::ffi::LongWork;
+use crate::file_labels::FileLabels;
 use crate::loader::RowLoader;
 use crate::math;
 use crate::schema::{Schema, all, inner_tables, quoted};
@@ -151,7 +152,9 @@ fn create_schema<'a>(
 }
 
 fn copy_rows(source: &Connection, store: &Path) -> io::Result<()> {
-    RowLoader::open(store, SyncMode::Durable)?.load(|table, insert| {
+    let loader = RowLoader::open(store, SyncMode::Durable)?;
+    FileLabels::read(source).map_err(unreadable)?.write(loader.connection()).map_err(failed)?;
+    loader.load(|table, insert| {
         let mut select = source.prepare(&table.select_all()).map_err(failed)?;
         let mut rows = select.query([]).map_err(failed)?;
         while let Some(row) = rows.next().map_err(failed)? {
