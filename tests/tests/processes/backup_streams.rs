@@ -1,10 +1,12 @@
-//! `backup -` and `restore -`, and a backup into an empty folder.
+//! `backup -` and `restore -`, and a backup into an empty folder or a file.
 
 use std::fs::{self, File};
 use std::io::Write;
+use std::os::unix::fs::MetadataExt;
 use std::process::Stdio;
 
 use paxos_tests::processes::cluster::path_text;
+use paxos_tests::processes::output::run;
 use paxos_tests::processes::process::counter_command;
 use paxos_tests::processes::{Cluster, CommandOutput};
 
@@ -35,7 +37,8 @@ fn a_backup_goes_through_a_pipe() {
     restore(&written.stdout).assert_ok();
 
     let archive = folder.path().join("backup.tar");
-    File::create(&archive).unwrap().write_all(&written.stdout).unwrap();
+    assert!(backup.stdout(File::create(&archive).unwrap()).status().unwrap().success());
+    assert_eq!(archive.metadata().unwrap().mode() & 0o777, 0o600);
     let mut restored = Cluster::restore(&archive);
     restored.start_all();
     assert_eq!(restored.get_via("hits", 2), 7);
@@ -49,4 +52,32 @@ fn a_backup_accepts_only_an_empty_folder() {
     let backup = || cluster.run_as_admin(&["backup", path_text(folder.path())]);
     backup().assert_ok();
     backup().assert_error(64, &["exists already"]);
+}
+
+#[test]
+fn an_archive_is_replaced_only_by_a_complete_backup_of_its_cluster() {
+    let mut cluster = Cluster::started();
+    let folder = tempfile::tempdir().unwrap();
+    let [archive, notes] = ["nightly.tar.gz", "notes.tar"].map(|name| folder.path().join(name));
+    let backup = ["backup", path_text(&archive)];
+    for _ in 0..2 {
+        cluster.incr("hits", 1);
+        cluster.run_as_admin(&backup).assert_ok();
+    }
+    let good = fs::read(&archive).unwrap();
+    assert!(good.starts_with(b"\x1f\x8b"), "it is compressed");
+    fs::write(&notes, "mine").unwrap();
+    cluster.run_as_admin(&["backup", path_text(&notes)]).assert_error(64, &["is no backup"]);
+    cluster.kill_all();
+    cluster.run(&[&backup[..], &["--timeout", "1s"]].concat()).assert_failed(69);
+
+    let mut restored = Cluster::restore(&archive);
+    restored.start_all();
+    assert_eq!(restored.get_via("hits", 2), 2);
+    restored.run_as_admin(&backup).assert_error(64, &["a backup of another cluster"]);
+    assert_eq!(fs::read(&archive).unwrap(), good);
+    assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 2);
+
+    fs::write(&archive, &good[..good.len() - 1]).unwrap();
+    run(["backup", "--verify", path_text(&archive)]).assert_error(74, &["is damaged"]);
 }

@@ -162,5 +162,12 @@ fn a_pipe_is_read_like_a_file() {
 
     // The dump of a file that does not exist.
     fs::write(&dump, "PRAGMA foreign_keys=OFF;\nBEGIN TRANSACTION;\nCOMMIT;\n").unwrap();
-    restore(r#"- <"$1""#, &dump).assert_error(0, &["0 tables", "warning: the source has no table"]);
+    restore(r#"- <"$1""#, &dump).assert_error(64, &["stdin has no table"]);
+
+    let database = folder.path().join("wal.db");
+    paxos_sqlite::initialize().unwrap();
+    let writer = paxos_sqlite::rusqlite::Connection::open(&database).unwrap();
+    writer.execute_batch("CREATE TABLE t (n); PRAGMA journal_mode = WAL").unwrap();
+    writer.execute_batch("INSERT INTO t VALUES (1)").unwrap();
+    restore(r#"- <"$1""#, &database).assert_error(64, &["WAL mode"]);
 }

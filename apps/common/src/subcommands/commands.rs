@@ -96,7 +96,7 @@ const BACKUP_EXAMPLES: &str = "\
 Examples:
   {app} backup --follow /var/backups/{app} --identity admin
   {app} backup my-backup --cluster my-cluster/cluster.toml --identity my-cluster/admin
-  {app} backup - --identity admin | gzip > backup.tar.gz";
+  {app} backup backup.tar.gz --identity admin";
 
 const RESTORE_EXAMPLES: &str = "\
 Examples:

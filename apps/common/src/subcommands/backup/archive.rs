@@ -1,4 +1,4 @@
-//! A backup as a tar archive: that of `backup -`, or what `tar` makes of the folder of a backup.
+//! A backup as a tar archive: that of `backup`, or what `tar` makes of the folder of a backup.
 
 use std::fs::{self, File};
 use std::io::{self, BufReader, ErrorKind, Read, Write};
@@ -7,7 +7,8 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
-use paxos_actors::internal::{MANIFEST, STATE, Spool};
+use flate2::read::MultiGzDecoder;
+use paxos_actors::internal::{BackupManifest, MANIFEST, STATE, Spool};
 use paxos_actors::log::Staging;
 use tempfile::TempDir;
 
@@ -15,9 +16,11 @@ use super::files::{CheckedBackup, damaged, parse_manifest};
 use super::folder::BackupFolder;
 use crate::cli::exit::{Exit, Fault};
 
+const GZIP: &[u8] = b"\x1f\x8b";
+
 /// The first bytes of a compressed file, and the command that unpacks it.
 const COMPRESSED: [(&[u8], &str); 6] = [
-    (b"\x1f\x8b", "zcat FILE"),
+    (GZIP, "zcat FILE"),
     (b"\x28\xb5\x2f\xfd", "zstdcat FILE"),
     (b"\xfd7zXZ", "xzcat FILE"),
     (b"BZh", "bzcat FILE"),
@@ -69,21 +72,27 @@ pub(super) fn write_archive(
 /// Unpacks an archive below the folder `near`.
 pub(super) fn read_archive(
     name: &Path,
-    mut from: impl Read,
+    from: impl Read,
     near: &Path,
 ) -> Result<StoredBackup, Fault> {
     let failed = |error: io::Error| match (error.kind(), error.raw_os_error()) {
         (ErrorKind::AlreadyExists, _) => {
             Fault::usage(format!("{} has several backups: unpack one", name.display()))
         }
-        (ErrorKind::Other | ErrorKind::UnexpectedEof | ErrorKind::InvalidData, None) => {
-            damaged(name, "it is no complete tar archive")
-        }
+        (
+            ErrorKind::Other
+            | ErrorKind::UnexpectedEof
+            | ErrorKind::InvalidData
+            | ErrorKind::InvalidInput,
+            None,
+        ) => damaged(name, "it is no complete tar archive"),
         _ => Fault::new(Exit::Disk, format!("cannot unpack {}: {error}", name.display())),
     };
+    let (mut from, is_gzip) = decompressed(from).map_err(failed)?;
     let mut start = Vec::new();
     from.by_ref().take(HEADER_BYTES).read_to_end(&mut start).map_err(failed)?;
-    check_start(name, &start)?;
+    // Other content, such as a dump of SQLite, must be unpacked first.
+    check_start(name, if is_gzip && !is_tar(&start) { GZIP } else { &start })?;
     let mut archive = tar::Archive::new(BufReader::new(start.chain(from)));
     // Reads to the end of the input: `>>` may have appended a newer backup.
     archive.set_ignore_zeros(true);
@@ -105,6 +114,14 @@ pub(super) fn read_archive(
         (None, None, None) => Err(unusable(name, "has no files of a backup: see `tar -tf`")),
         _ => Err(damaged(name, format!("it lacks {MANIFEST} or {STATE}"))),
     }
+}
+
+/// The manifest in an archive of a single backup. It does not check the state.
+pub(super) fn manifest_in(archive: impl Read) -> Option<BackupManifest> {
+    let mut archive = tar::Archive::new(decompressed(archive).ok()?.0);
+    let mut entries = archive.entries().ok()?.map_while(Result::ok);
+    let entry = entries.find(|entry| entry.path().is_ok_and(|path| path == Path::new(MANIFEST)))?;
+    serde_json::from_reader(entry.take(MANIFEST_BYTES_MAX)).ok()
 }
 
 /// Whether these first bytes are for [`read_archive`], even if it will refuse them.
@@ -142,7 +159,9 @@ impl UnpackedFiles {
         } else if BackupFolder::has_name(&name) {
             let (first_parent, copy) = match &self.folder {
                 Some(folder) => folder,
-                None => &*self.folder.insert((parent.to_owned(), private_folder(near)?)),
+                None => {
+                    &*self.folder.insert((parent.to_owned(), private_folder(near, "unpacked-")?))
+                }
             };
             is_second = first_parent != parent;
             io::copy(&mut entry, &mut File::create_new(copy.path().join(&*name))?)?;
@@ -151,9 +170,19 @@ impl UnpackedFiles {
     }
 }
 
-fn private_folder(near: &Path) -> io::Result<TempDir> {
+/// The content of a stream, and whether gzip has compressed it.
+fn decompressed<'a>(mut from: impl Read + 'a) -> io::Result<(Box<dyn Read + 'a>, bool)> {
+    let mut start = Vec::new();
+    from.by_ref().take(GZIP.len() as u64).read_to_end(&mut start)?;
+    let is_gzip = start == GZIP;
+    let whole = io::Cursor::new(start).chain(from);
+    Ok((if is_gzip { Box::new(MultiGzDecoder::new(whole)) } else { Box::new(whole) }, is_gzip))
+}
+
+/// A temporary folder that other users cannot read.
+pub(super) fn private_folder(near: &Path, prefix: &str) -> io::Result<TempDir> {
     let mode = fs::Permissions::from_mode(0o700);
-    tempfile::Builder::new().prefix("unpacked-").permissions(mode).tempdir_in(near)
+    tempfile::Builder::new().prefix(prefix).permissions(mode).tempdir_in(near)
 }
 
 /// Says what a file is, unless it is a tar archive.
@@ -195,14 +224,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn appended_and_compressed_archives_are_refused() {
+    fn appended_archives_and_other_compressions_are_refused() {
         let mut archive = Vec::new();
         for _ in 0..2 {
             let files: [(_, _, &mut dyn Read); 2] =
                 [(STATE, 1, &mut &b"s"[..]), (MANIFEST, 1, &mut &b"m"[..])];
             write_archive(&mut archive, files).unwrap();
         }
-        for (bytes, words) in [(&archive[..], "several backups"), (b"\x1f\x8b\x08", "zcat")] {
+        for (bytes, words) in [(&archive[..], "several backups"), (b"BZh9", "bzcat")] {
             let error = read_archive(Path::new("b"), bytes, Path::new(".")).err().unwrap();
             assert!(error.to_string().contains(words), "{error}");
         }

@@ -2,6 +2,7 @@
 //! `export` writes the state as a plain file.
 
 mod archive;
+mod archive_file;
 mod conversion;
 mod dates;
 mod export;
@@ -30,6 +31,7 @@ use paxos_actors::internal::SnapshotDownload;
 use paxos_core::{NodeId, RestoreError, StateMachine};
 
 use self::archive::StoredBackup;
+use self::archive_file::ArchiveFile;
 pub(crate) use self::conversion::StateConversion;
 pub(crate) use self::export::ExportCommand;
 use self::follow::{FollowOptions, forget_stopped};
@@ -53,7 +55,10 @@ type DecodeState = fn(&[u8]) -> Result<(), RestoreError>;
 /// The arguments of `backup`.
 #[derive(Args, Debug)]
 pub struct BackupCommand {
-    /// A new or empty folder for the backup, or - to write it to stdout as a tar archive
+    /// A new or empty folder, a file that ends with .tar or .tar.gz, or - for a tar archive on
+    /// stdout
+    ///
+    /// A file replaces an earlier backup of the same cluster, once the new one is complete.
     #[arg(value_name = "DIR", required_unless_present = "forget_stopped")]
     dir: Option<PathBuf>,
 
@@ -153,6 +158,9 @@ impl BackupCommand {
             return verify::verify(self.dir(), trial, output);
         }
         if self.follow {
+            if ArchiveFile::is_meant(self.dir()) {
+                return Err(Fault::usage("--follow writes a folder, and no archive").into());
+            }
             return self.follow_options.run(
                 self.dir(),
                 &self.common,
@@ -166,6 +174,7 @@ impl BackupCommand {
         let (manifest, snapshot) = self
             .common
             .with_client(async |client| Ok(download.run(client, &|| target.spool()).await?))?;
+        target.check_fits(&manifest)?;
         let progress = Progress::start(output, "writing the backup".to_owned(), None);
         target
             .write(&manifest, snapshot)

@@ -1,40 +1,49 @@
 //! Reads or writes a backup at the place that a command line names.
 
 use std::fmt::{self, Display};
-use std::fs::{self, File};
+use std::fs::{self, File, Permissions};
 use std::io::{self, BufWriter, ErrorKind, IsTerminal, Read};
 use std::os::fd::AsFd;
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use paxos_actors::internal::{BackupManifest, MANIFEST, NewBackup, STATE, Spool};
 
 use super::archive::{StoredBackup, read_archive, write_archive};
+use super::archive_file::ArchiveFile;
 use super::files::{CheckedBackup, Counted, parse_manifest, unreadable};
 use super::folder::BackupFolder;
 use crate::cli::exit::{Exit, Fault};
 
 /// Where a backup is.
 pub(super) enum BackupPlace {
-    /// A folder. For reading, also an archive.
+    /// A folder or an archive.
     Path(PathBuf),
     /// An archive on stdout or stdin.
     Stream,
 }
 
-/// The claimed folder of a new backup, or else stdout.
-pub(super) struct BackupTarget(Option<NewBackup>);
+/// The claimed place of a new backup.
+pub(super) enum BackupTarget {
+    Folder(NewBackup),
+    Archive(ArchiveFile),
+    Stdout,
+}
 
 impl BackupPlace {
     pub(super) fn of(argument: &Path) -> Self {
         if argument.as_os_str() == "-" { Self::Stream } else { Self::Path(argument.to_owned()) }
     }
 
-    /// Checks that a backup would overwrite nothing, and keeps other backups out of its folder.
+    /// Checks that a backup would overwrite no other data, and keeps other backups away.
     pub(super) fn claim(&self) -> Result<BackupTarget, Fault> {
-        let Self::Path(path) = self else {
-            return refuse_terminal(&io::stdout(), "stdout").map(|()| BackupTarget(None));
-        };
-        Ok(BackupTarget(Some(NewBackup::claim(path)?)))
+        match self {
+            Self::Path(path) if ArchiveFile::is_meant(path) => {
+                ArchiveFile::claim(path).map(BackupTarget::Archive)
+            }
+            Self::Path(path) => Ok(BackupTarget::Folder(NewBackup::claim(path)?)),
+            Self::Stream => refuse_terminal(&io::stdout(), "stdout").map(|()| BackupTarget::Stdout),
+        }
     }
 
     /// Reads the backup. An archive is unpacked in the folder `near`. `on_read` gets the size of
@@ -71,15 +80,24 @@ impl BackupPlace {
 impl BackupTarget {
     /// The place for the snapshot while it arrives.
     pub(super) fn spool(&self) -> io::Result<Spool> {
-        match &self.0 {
-            Some(backup) => backup.spool(),
-            None => Ok(Spool::unnamed(None)),
+        match self {
+            Self::Folder(backup) => backup.spool(),
+            Self::Archive(file) => Ok(file.spool()),
+            Self::Stdout => Ok(Spool::unnamed(None)),
+        }
+    }
+
+    /// Checks that the backup with this manifest may take the place.
+    pub(super) fn check_fits(&self, manifest: &BackupManifest) -> Result<(), Fault> {
+        match self {
+            Self::Archive(file) => file.check_replaces(manifest),
+            Self::Folder(_) | Self::Stdout => Ok(()),
         }
     }
 
     /// Completes the backup, durably.
     pub(super) fn write(self, manifest: &BackupManifest, mut snapshot: Spool) -> io::Result<()> {
-        if let Some(backup) = self.0 {
+        if let Self::Folder(backup) = self {
             return backup.publish(manifest, &snapshot);
         }
         let text = serde_json::to_vec_pretty(manifest)?;
@@ -87,10 +105,19 @@ impl BackupTarget {
             (STATE, manifest.bytes, snapshot.rewound()?),
             (MANIFEST, text.len() as u64, &mut &*text),
         ];
+        if let Self::Archive(file) = self {
+            return file.publish(files);
+        }
         let stdout = File::from(io::stdout().as_fd().try_clone_to_owned()?);
+        let is_file = stdout.metadata()?.is_file();
+        if is_file {
+            // A shell creates the file for all to read. Only its owner can change that, and under
+            // `sudo -u` the owner is another user.
+            stdout.set_permissions(Permissions::from_mode(0o600)).ok();
+        }
         write_archive(BufWriter::new(&stdout), files)?;
         // Some file systems report a full disk only now.
-        if stdout.metadata()?.is_file() { stdout.sync_all() } else { Ok(()) }
+        if is_file { stdout.sync_all() } else { Ok(()) }
     }
 }
 

@@ -11,7 +11,6 @@ use paxos_core::{ClusterId, StateMachine};
 use super::archive::{HEADER_BYTES, is_archive, is_part_of_backup};
 use super::files::CheckedBackup;
 use crate::cli::exit::{Exit, Fault};
-use crate::cli::output::Output;
 
 /// As an argument: read stdin.
 const STDIN: &str = "-";
@@ -29,20 +28,16 @@ pub(super) enum RestoreInput {
 }
 
 /// Finds out what an argument means. A plain file in a pipe is copied into the folder `scratch`.
-pub(super) fn find(
-    argument: &Path,
-    scratch: &Path,
-    output: &Output,
-) -> Result<RestoreInput, Fault> {
+pub(super) fn find(argument: &Path, scratch: &Path) -> Result<RestoreInput, Fault> {
     let find = || {
         if argument.as_os_str() == STDIN {
             if io::stdin().is_terminal() {
                 return Ok(RestoreInput::Other);
             }
-            return find_in_pipe(io::stdin(), scratch, output);
+            return find_in_pipe(io::stdin(), scratch);
         }
         if argument.metadata().is_ok_and(|found| found.file_type().is_fifo()) {
-            return find_in_pipe(File::open(argument)?, scratch, output);
+            return find_in_pipe(File::open(argument)?, scratch);
         }
         let is_plain = argument.is_file()
             && !is_part_of_backup(argument)
@@ -54,7 +49,7 @@ pub(super) fn find(
         })
     };
     find().map_err(|error| {
-        Fault::new(Exit::Disk, format!("cannot read {}: {error}", name_of(argument).display()))
+        Fault::new(exit_of(&error), format!("cannot read {}: {error}", name_of(argument).display()))
     })
 }
 
@@ -73,9 +68,16 @@ pub(super) fn read<S: StateMachine>(
     let cluster = ClusterId(0);
     let read = read_plain_file::<S>(cluster, file, version, scratch);
     let (snapshot, counts) = read.map_err(|error| {
-        let exit = if error.kind() == ErrorKind::InvalidInput { Exit::Usage } else { Exit::Disk };
-        Fault::new(exit, format!("no cluster was created from {}: {error}", name.display()))
+        let text = format!("no cluster was created from {}: {error}", name.display());
+        Fault::new(exit_of(&error), text)
     })?;
+    if let Some(PlainFileCounts { tables: 0, .. }) = counts {
+        return Err(Fault::usage(format!(
+            "{} has no table, like the dump of a file that does not exist: check its name, or \
+             create an empty cluster with `init`",
+            name.display()
+        )));
+    }
     Ok((CheckedBackup::of_snapshot(cluster, &snapshot)?, counts))
 }
 
@@ -87,20 +89,21 @@ pub(super) fn describe(counts: Option<PlainFileCounts>) -> String {
     format!("{contents}: {tables} table{} with {rows} row{}", plural(tables), plural(rows))
 }
 
-fn find_in_pipe(
-    mut pipe: impl Read + 'static,
-    scratch: &Path,
-    output: &Output,
-) -> io::Result<RestoreInput> {
+fn exit_of(error: &io::Error) -> Exit {
+    if error.kind() == ErrorKind::InvalidInput { Exit::Usage } else { Exit::Disk }
+}
+
+fn find_in_pipe(mut pipe: impl Read + 'static, scratch: &Path) -> io::Result<RestoreInput> {
     let start = read_start(&mut pipe)?;
     if is_archive(&start) {
         return Ok(RestoreInput::Archive(Box::new(Cursor::new(start).chain(pipe))));
     }
     if let Some([_, _, WAL_MODE, ..]) = start.strip_prefix(b"SQLite format 3\0") {
-        output.message(
-            "warning: if this database has a file that ends with -wal, its newest rows are \
-             missing: name the database instead of - or a pipe",
-        );
+        return Err(io::Error::new(
+            ErrorKind::InvalidInput,
+            "the newest rows of a database in WAL mode can be in another file, which no pipe \
+             carries: name the database, or pipe its dump",
+        ));
     }
     let copy = scratch.join("piped");
     io::copy(&mut start.chain(pipe), &mut File::create(&copy)?)?;

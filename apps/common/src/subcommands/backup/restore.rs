@@ -14,6 +14,7 @@ use paxos_net::pki::Variables;
 use paxos_net::{Authority, Credentials, Identity};
 use serde::Serialize;
 
+use super::archive::private_folder;
 use super::conversion::StateConversion;
 use super::files::CheckedBackup;
 use super::moment::{DatedSlot, LogMoment};
@@ -32,7 +33,7 @@ use crate::subcommands::quorums::{QuorumOptions, tolerance};
 /// The arguments of `restore`.
 #[derive(Args, Debug)]
 pub struct RestoreCommand {
-    /// The folder of the backup, its tar archive, or - to read that archive from stdin
+    /// The folder of the backup, its .tar or .tar.gz file, or - to read that archive from stdin
     ///
     /// Also the data directory of a stopped node, up to its last intact slot. A service on SQLite
     /// also takes a SQLite file, or the text of `sqlite3 FILE .dump`, even from a pipe. The source
@@ -162,8 +163,7 @@ impl RestoreCommand {
             return Err(Fault::new(Exit::Configuration, text).into());
         }
         let parent = self.dir.clone().unwrap_or_else(std::env::temp_dir);
-        let scratch = tempfile::Builder::new().prefix("restore-").tempdir_in(&parent);
-        let scratch = scratch.map_err(|error| {
+        let scratch = private_folder(&parent, "restore-").map_err(|error| {
             let text = format!("no folder for temporary files: {error}. Choose one with --dir");
             Fault::new(Exit::Disk, text)
         })?;
@@ -195,7 +195,7 @@ impl RestoreCommand {
         output: &Output,
     ) -> anyhow::Result<(CheckedBackup, StateOrigin)> {
         let input = if S::HAS_PLAIN_FILES && self.until.is_none() {
-            plain_file::find(&self.backup, scratch, output)?
+            plain_file::find(&self.backup, scratch)?
         } else {
             RestoreInput::Other
         };
@@ -238,12 +238,6 @@ impl StateOrigin {
             }
         };
         output.message(format_args!("the new cluster starts with {state}"));
-        if let StateOrigin::PlainFile { counts: Some(PlainFileCounts { tables: 0, .. }) } = self {
-            output.message(
-                "warning: the source has no table. `sqlite3 FILE .dump` also succeeds if FILE does \
-                 not exist: check its name",
-            );
-        }
         // Another thread writes these lines, which could otherwise end up within the result.
         stderr::flush();
     }
