@@ -1,5 +1,6 @@
 """Runs nodes as processes, for the test scripts in this folder. Needs only Python 3."""
 
+import functools
 import json
 import os
 import random
@@ -157,6 +158,14 @@ def output_of(line: list[str], name: str, timeout: float | None = 180,
     return result.stdout.strip()
 
 
+@functools.cache
+def settings_of_tests(binary: str) -> str:
+    """Lets a node run in a temporary folder on tmpfs. Releases before 0.6.0 refuse that key."""
+    found = re.search(r"program (\d+)\.(\d+)", output_of([binary, "--version"], "--version"))
+    is_recent = found is not None and (int(found[1]), int(found[2])) >= (0, 6)
+    return "allow_volatile_data = true\n" if is_recent else ""
+
+
 def life_of(data: Path) -> str | None:
     """Tells the lives of a node apart, by the random key that each new log gets. `None` if the data
     directory has no log."""
@@ -214,7 +223,8 @@ class Cluster:
     def on_host(self, node: int, *words: str) -> list[str]:
         """The command line of a command that uses the folder of a node."""
         return ["env", *self.variables, f"PAXOS_DIR={self.node_folders[node]}",
-                f"PAXOS_ADDRESS={self.addresses[node - 1]}", f"PAXOS_SETTINGS={self.settings}",
+                f"PAXOS_ADDRESS={self.addresses[node - 1]}",
+                f"PAXOS_SETTINGS={settings_of_tests(self.binary)}{self.settings}",
                 self.binary, *words]
 
     def command(self, *words):
@@ -236,7 +246,8 @@ class Cluster:
         log = open(self.folder / f"node-{node}.log", "ab")
         # A new process group, so that the wrapper is killed together with the node.
         process = subprocess.Popen(
-            line, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=log, start_new_session=True
+            line, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=log, start_new_session=True,
+            env={"PAXOS_SETTINGS": settings_of_tests(self.binary), **os.environ},
         )
         log.close()
         self.running[node] = process

@@ -50,7 +50,10 @@ impl<'a> Cluster<'a> {
         std::fs::write(&path, file.to_toml())?;
         let mut nodes = Vec::new();
         for node in file.nodes.keys() {
-            nodes.push(Node::start(NodeConfig::load(&path, *node, None)?).await?);
+            let config = NodeConfig::load(&path, *node, None)?;
+            // The folder of this demonstration may be on tmpfs.
+            std::fs::write(config.folder.join("settings.toml"), "allow_volatile_data = true")?;
+            nodes.push(Node::start(config).await?);
         }
         let credentials = Credentials::load(&folder.join("client"))?;
         let client = ClientOf::new(ClusterFile::load(&path)?.client(credentials))?;

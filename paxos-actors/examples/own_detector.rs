@@ -89,6 +89,7 @@ pub async fn run(folder: &Path, addresses: Vec<String>) -> anyhow::Result<String
         let changes = changes.clone();
         let frozen = frozen.clone();
         let builder = Node::<Nothing>::builder(folder.join("cluster.toml"), node)
+            .allow_volatile_data()
             .detector(LongestSilence::default())
             .observer(move |step| {
                 if let NodeStep::LeaderChanged(change) = step {

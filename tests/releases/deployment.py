@@ -10,6 +10,7 @@ import subprocess
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from functools import cache
 from pathlib import Path
 from typing import Any, Self
 
@@ -35,6 +36,15 @@ def until(description: str, condition: Callable[[], object]) -> None:
     while not condition():
         require(time.monotonic() < end, f"not within {TIMEOUT} s: {description}")
         time.sleep(0.02)
+
+
+@cache
+def settings_of_tests(program: Path) -> dict[str, str]:
+    """Lets a node run in a temporary folder on tmpfs. Releases before 0.6.0 refuse that key."""
+    version = subprocess.run([program, "--version"], capture_output=True, text=True, check=False)
+    found = re.search(r"\(program (\d+)\.(\d+)", version.stdout)
+    is_recent = found is not None and (int(found[1]), int(found[2])) >= (0, 6)
+    return {"PAXOS_SETTINGS": "allow_volatile_data = true"} if is_recent else {}
 
 
 def free_port() -> int:
@@ -86,7 +96,7 @@ class Deployment:
         return subprocess.run(
             [program or self.program, *line.split()],
             cwd=self.folder,
-            env=self.environment(node),
+            env=settings_of_tests(program or self.program) | self.environment(node),
             stdin=subprocess.DEVNULL,
             capture_output=True,
             text=True,
@@ -130,7 +140,7 @@ class Deployment:
             process = subprocess.Popen(
                 [program or self.program, *line.split()],
                 cwd=self.folder,
-                env=self.environment(node),
+                env=settings_of_tests(program or self.program) | self.environment(node),
                 stdin=subprocess.PIPE,
                 stdout=log,
                 stderr=log,

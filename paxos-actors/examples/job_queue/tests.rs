@@ -84,7 +84,8 @@ impl StateMachine for Buggy {
 async fn single_node<S: StateMachine>() -> (TempDir, NodeOf<Queue>) {
     let home = tempfile::tempdir().unwrap();
     init::<S>(&InitOptions::new(home.path(), vec!["127.0.0.1:7401".to_owned()])).unwrap();
-    let builder = Node::<S>::builder(home.path().join("cluster.toml"), NodeId(1));
+    let builder =
+        Node::<S>::builder(home.path().join("cluster.toml"), NodeId(1)).allow_volatile_data();
     let builder = builder.bind(([127, 0, 0, 1], 0).into()).restart_after_panics();
     let node = builder.spawn().await.unwrap().with_timeout(Duration::from_secs(60));
     (home, node.typed().unwrap())

@@ -39,6 +39,10 @@ async fn keys_and_leaders_are_spread_and_survive_the_loss_of_a_host() {
     init(home.path(), PARTITIONS.try_into().unwrap(), &free_hosts()).unwrap();
     let mut hosts = Vec::new();
     for host in 1..=3 {
+        for file in cluster_files(home.path()).unwrap() {
+            let settings = file.with_file_name(format!("node-{host}")).join("settings.toml");
+            fs::write(settings, "allow_volatile_data = true").unwrap();
+        }
         hosts.push(spawn_nodes(home.path(), NodeId(host)).await.unwrap());
     }
     for (partition, nodes) in hosts.iter().enumerate() {

@@ -44,6 +44,9 @@ pub struct NodeSettings {
     /// See [`NodeBuilder::restart_after_panics`](crate::NodeBuilder::restart_after_panics).
     /// Default: false, but true for a node with a list of peers.
     pub restart_after_panics: Option<bool>,
+    /// The node starts although its data directory is on tmpfs or ramfs, which a reboot empties.
+    /// For tests. Default: false.
+    pub allow_volatile_data: bool,
     /// Has no effect. Every call into a service runs on the thread of the state machine.
     pub short_calls: Option<bool>,
     /// Among the nodes that work, one with the highest number leads. Default: 0.

@@ -57,6 +57,14 @@ pub enum StartError {
     /// The data directory is in use.
     #[error(transparent)]
     Lock(#[from] LockError),
+    /// The data directory is on tmpfs or ramfs.
+    #[error(
+        "{} is in memory (tmpfs or ramfs), so a reboot would erase acknowledged commands: move it \
+         to a disk. For a test, set PAXOS_SETTINGS='allow_volatile_data = true', or call \
+         NodeBuilder::allow_volatile_data",
+        .0.display()
+    )]
+    VolatileData(PathBuf),
     /// The log could not be opened.
     #[error(transparent)]
     Open(#[from] OpenError),

@@ -79,6 +79,7 @@ pub use snapshots::{
     ChunkResult, SNAPSHOTS, SnapshotError, SnapshotOptions, SnapshotReport, Snapshots,
 };
 pub use staging::Staging;
+pub(crate) use system::is_in_memory;
 pub use writer::{DiskSpace, Log, LogOptions};
 
 #[doc(hidden)]

@@ -1,6 +1,24 @@
 //! What differs between operating systems. The feature `portable` selects the fallback on Linux.
 
 use std::fs::File;
+use std::path::Path;
+
+/// Whether a folder is on tmpfs or ramfs, or would be once it is created.
+#[cfg(all(target_os = "linux", not(feature = "portable")))]
+pub(crate) fn is_in_memory(folder: &Path) -> bool {
+    const TMPFS_MAGIC: u32 = 0x0102_1994;
+    const RAMFS_MAGIC: u32 = 0x8584_58f6;
+    let Ok(folder) = std::path::absolute(folder) else { return false };
+    // Another error than a missing folder is reported when the node opens its files.
+    let nearest = folder.ancestors().find_map(|path| rustix::fs::statfs(path).ok());
+    nearest.is_some_and(|system| matches!(system.f_type as u32, TMPFS_MAGIC | RAMFS_MAGIC))
+}
+
+/// On macOS, a disk in memory has an ordinary file system.
+#[cfg(any(not(target_os = "linux"), feature = "portable"))]
+pub(crate) fn is_in_memory(_: &Path) -> bool {
+    false
+}
 
 /// Asks the system to free the memory in which it caches the synced bytes of a file.
 #[cfg(all(target_os = "linux", not(feature = "portable")))]

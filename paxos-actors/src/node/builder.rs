@@ -97,6 +97,11 @@ impl<S: StateMachine> NodeBuilder<S> {
         self.with(|plan| plan.settings.program.set_flag("never_drop", true))
     }
 
+    /// Turns on [`NodeSettings::allow_volatile_data`], for a test in a temporary folder.
+    pub fn allow_volatile_data(self) -> Self {
+        self.with(|plan| plan.settings.program.set_flag("allow_volatile_data", true))
+    }
+
     /// Listens on this address instead of the one in the cluster file.
     pub fn bind(self, address: SocketAddr) -> Self {
         self.with(|plan| plan.ports.fix(address))

@@ -14,6 +14,7 @@ use super::wait_reporter::WaitReporter;
 use crate::config::folders::CLUSTER_FILE;
 use crate::config::merged_settings::MergedSettings;
 use crate::config::start_error::StartError;
+use crate::log::is_in_memory;
 
 /// A node that knows its cluster, its id and its address, for one run.
 pub(super) struct MemberPlan {
@@ -62,6 +63,10 @@ impl MemberSource {
         let plan = self.plan.clone();
         // An invalid setting ends the node before it waits for anything.
         let settings = plan.merged_settings()?;
+        let data = plan.data_directory();
+        if surroundings.is_real && !settings.node.allow_volatile_data && is_in_memory(&data) {
+            return Err(StartError::VolatileData(data));
+        }
         match &plan.origin {
             NodeOrigin::Files { cluster, node, path } => {
                 let file = settings.applied_to((**cluster).clone());
@@ -89,7 +94,7 @@ impl MemberSource {
                             opener: plan.opener.clone(),
                             settings: plan.settings.clone(),
                             folder: plan.folder.clone(),
-                            data: plan.data_directory(),
+                            data,
                         };
                         let on_wait = |why: &str| reporter.announce_data_wait(why);
                         let host = PeerHost::open(host, surroundings, &on_wait).await?;

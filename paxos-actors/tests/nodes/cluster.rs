@@ -109,6 +109,7 @@ async fn a_cluster_of_one_node_works_alone() {
 #[actix_rt::test]
 async fn a_dropped_node_keeps_its_directory_locked_until_all_writes_end() {
     let cluster = Cluster::init::<Sum>(1);
+    cluster.allow_volatile_data(1);
     let mut sum = 0;
     for _ in 0..5 {
         let node = loop {

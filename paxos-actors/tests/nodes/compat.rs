@@ -74,6 +74,7 @@ async fn next_call(watcher: &mut Watcher) -> Option<String> {
 async fn a_service_without_a_name_gets_the_calls_of_its_old_hooks() {
     let cluster = crate::support::Cluster::init::<Calls>(1);
     assert_eq!(cluster.file.service, "service");
+    cluster.allow_volatile_data(1);
     let node = Node::<Calls>::start(cluster.config(1)).await.unwrap();
 
     let slot = loop {

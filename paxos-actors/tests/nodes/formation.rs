@@ -55,7 +55,7 @@ impl Hosts {
     }
 
     async fn spawn(&self, index: usize, listed: usize) -> NodeOf<Sum> {
-        let builder = Node::<Sum>::from_peers(self.config(index, listed));
+        let builder = Node::<Sum>::from_peers(self.config(index, listed)).allow_volatile_data();
         timeout(PATIENCE, builder.spawn_typed()).await.unwrap().unwrap().with_timeout(PATIENCE)
     }
 
@@ -79,7 +79,7 @@ impl Hosts {
     /// The reason for which a node waits, once it has this text.
     async fn await_reason(&self, index: usize, listed: usize, text: &str) {
         let (report, mut reasons) = unbounded_channel();
-        let builder = Node::<Sum>::from_peers(self.config(index, listed));
+        let builder = Node::<Sum>::from_peers(self.config(index, listed)).allow_volatile_data();
         let builder = builder.on_rejoin_wait(move |why| drop(report.send(why.to_owned())));
         let named = async { while !reasons.recv().await.unwrap().contains(text) {} };
         tokio::select! {
@@ -194,7 +194,7 @@ async fn a_cluster_grows_only_by_its_admin_and_needs_no_longer_list() {
     let mut config = hosts.config(0, 1);
     config.secret = SECRET.replace('9', "8").parse().unwrap();
     let (report, mut reasons) = unbounded_channel();
-    let builder = Node::<Sum>::from_peers(config.clone());
+    let builder = Node::<Sum>::from_peers(config.clone()).allow_volatile_data();
     let builder = builder.on_rejoin_wait(move |why| drop(report.send(why.to_owned())));
     let refusal = async {
         while !reasons.recv().await.unwrap().contains("is dialled by") {}
@@ -249,7 +249,7 @@ async fn an_embedded_node_obeys_the_variables_of_serve_or_refuses_them() {
     }
     let config =
         read(&[("PAXOS_DATA_DIR", data.to_str().unwrap()), ("PAXOS_HTTP", "localhost:0")]).unwrap();
-    let builder = Node::<Sum>::from_peers(config.clone());
+    let builder = Node::<Sum>::from_peers(config.clone()).allow_volatile_data();
     let (node, founded) = tokio::join!(timeout(PATIENCE, builder.spawn()), config.init::<Sum>());
     founded.unwrap();
     let node = node.unwrap().unwrap();

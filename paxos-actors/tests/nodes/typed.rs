@@ -94,7 +94,8 @@ async fn a_cluster_file_without_a_service_gives_typed_nodes_and_clients() {
     let text = std::fs::read_to_string(&path).unwrap();
     let (before, after) = text.split_once("service = \"sum\"").unwrap();
     std::fs::write(&path, [before, after].concat()).unwrap();
-    let node = Node::<Sum>::builder(&path, NodeId(1)).spawn_typed().await.unwrap();
+    let node =
+        Node::<Sum>::builder(&path, NodeId(1)).allow_volatile_data().spawn_typed().await.unwrap();
     let client = ClientOf::<Sum>::from_cluster_file(&path).unwrap();
     assert_eq!(answered(async || client.query(&()).await).await, 0);
     node.stop().await;

@@ -19,6 +19,9 @@ use crate::processes::wait::{TIMEOUT, until};
 /// short-lived processes of tests use only a small part of that.
 pub(super) const HUGE_PAGES: &str = "MIMALLOC_ALLOW_THP";
 
+/// The setting that lets a node run in a temporary folder on tmpfs.
+pub const VOLATILE_DATA: &str = "allow_volatile_data = true";
+
 /// A child process with piped stdin, stdout and stderr. Dropping it kills the process.
 pub struct Process {
     child: Child,
@@ -37,7 +40,7 @@ pub fn counter_command<A: AsRef<OsStr>>(arguments: impl IntoIterator<Item = A>) 
 pub fn app_command<A: AsRef<OsStr>>(name: &str, arguments: impl IntoIterator<Item = A>) -> Command {
     let mut command = Command::new(app(name));
     command.env_remove("PAXOS_CLUSTER").env_remove("RUST_LOG").env("NO_COLOR", "1");
-    command.env(HUGE_PAGES, "0");
+    command.env(HUGE_PAGES, "0").env("PAXOS_SETTINGS", VOLATILE_DATA);
     command.args(arguments);
     command
 }

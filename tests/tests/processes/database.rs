@@ -69,7 +69,8 @@ fn edit(cluster: &Cluster, node: u64, name: &str, value: &str) {
 }
 
 async fn spawn(cluster: &Cluster, faults: DatabaseFaults) -> NodeHandle {
-    let node = Node::<OnDisk<DiskCounters>>::builder(cluster.file(), NodeId(1));
+    let node =
+        Node::<OnDisk<DiskCounters>>::builder(cluster.file(), NodeId(1)).allow_volatile_data();
     node.database(faults).spawn().await.unwrap()
 }
 

@@ -6,7 +6,7 @@ use std::sync::mpsc::channel;
 use std::thread;
 
 use counter::CounterService;
-use paxos_actors::{Node, NodeConfig, StateMachine, forward_state_machine};
+use paxos_actors::{NodeBuilder, NodeConfig, StateMachine, forward_state_machine};
 use paxos_core::NodeId;
 use paxos_tests::processes::cluster::path_text;
 use paxos_tests::processes::output::{run_app, run_command};
@@ -164,7 +164,11 @@ fn doctor_names_nodes_with_an_old_program() {
     let (stop, stopped) = channel::<()>();
     let upgraded = thread::spawn(move || {
         actix_rt::System::new().block_on(async move {
-            let node = Node::<NextCounter>::start(config).await.unwrap();
+            let node = NodeBuilder::<NextCounter>::from(config)
+                .allow_volatile_data()
+                .spawn()
+                .await
+                .unwrap();
             tokio::task::spawn_blocking(move || stopped.recv()).await.unwrap().ok();
             node.stop().await;
         });

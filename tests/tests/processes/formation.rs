@@ -17,7 +17,7 @@ fn voters(hosts: &PeerHosts) -> usize {
 fn a_lost_disk_rejoins_by_itself_and_a_further_host_only_after_members_add() {
     let mut hosts = PeerHosts::new("counter", 4, 3);
     // These quorums are invalid for four voters, but apply only at the founding.
-    hosts.set("PAXOS_SETTINGS", "{ phase1 = 2, phase2 = 2 }");
+    hosts.set("PAXOS_SETTINGS", "{ phase1 = 2, phase2 = 2, allow_volatile_data = true }");
     hosts.start_all(1..=3);
     hosts.call(&["init"]);
     assert_eq!(hosts.call(&["incr", "hits"]), "1");

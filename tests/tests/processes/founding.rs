@@ -213,7 +213,7 @@ fn hosts_with_damaged_logs_take_a_restore_once_their_folders_are_emptied() {
 #[test]
 fn invalid_quorums_found_nothing() {
     let mut hosts = PeerHosts::new("counter", 1, 1);
-    hosts.set("PAXOS_SETTINGS", "phase2 = 3");
+    hosts.set("PAXOS_SETTINGS", "{ phase2 = 3, allow_volatile_data = true }");
     hosts.start(1);
     hosts.run(&["init"]).assert_error(78, &["PAXOS_SETTINGS", "3"]);
     assert!(is_untouched(&hosts, 1));

@@ -5,10 +5,14 @@ use std::fs::{self, Permissions};
 use std::net::UdpSocket;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
+use std::process::Command;
 
 use paxos_net::{Authority, Identity};
 use paxos_tests::processes::cluster::{copy, path_text};
-use paxos_tests::processes::{Cluster, until};
+use paxos_tests::processes::process::counter_command;
+use paxos_tests::processes::{Cluster, Process, until};
+
+use crate::peer_hosts::PeerHosts;
 
 /// Exit code for a configuration error.
 const CONFIGURATION: i32 = 78;
@@ -266,4 +270,32 @@ fn a_client_with_a_foreign_certificate_is_rejected() {
     let line = ["get", "hits", "--via", "127.0.0.1:1"];
     cluster.run(&line).assert_error(CONFIGURATION, &["127.0.0.1:1 is not an address"]);
     assert_eq!(cluster.incr("hits", 1), 1);
+}
+
+#[test]
+fn only_dev_and_tests_keep_data_in_memory() {
+    if !paxos_tests::USES_LINUX {
+        return;
+    }
+    let memory = tempfile::tempdir_in("/dev/shm").unwrap();
+    let start = |mut command: Command| {
+        command.env_remove("PAXOS_SETTINGS");
+        Process::start(command)
+    };
+    let refusal = [path_text(memory.path()), "tmpfs", "allow_volatile_data"];
+    let hosts = PeerHosts::new("counter", 1, 1);
+    let mut serve = hosts.serve_command(1);
+    serve.env("PAXOS_DIR", memory.path().join("new"));
+    start(serve).wait().assert_error(CONFIGURATION, &refusal);
+
+    let cluster = Cluster::init();
+    let data = memory.path().join("data");
+    copy(cluster.node_folder(1).join("data"), &data);
+    let options = ["--data-dir", path_text(&data)];
+    start(cluster.serve_command(1, &options)).wait().assert_error(CONFIGURATION, &refusal);
+    cluster.serve(1, &options).wait_for_line("ready");
+
+    let dev = memory.path().join("dev");
+    let line = ["dev", "--dir", path_text(&dev), "--port", "0", "--never-drop", "-o", "json"];
+    start(counter_command(line)).wait_for_line("nodes");
 }

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 async fn keep_running<S: StateMachine>(file: &Path, id: NodeId) -> Box<dyn Error> {
     loop {
-        match Node::<S>::builder(file, id).spawn().await {
+        match Node::<S>::builder(file, id).allow_volatile_data().spawn().await {
             Ok(node) => {
                 let failure = node.failed().await;
                 node.stop().await; // Frees its ports and files.

@@ -17,7 +17,8 @@ fn restored_from_056cc99(app: &'static str) -> Cluster {
 
 /// Starts nodes 2 and 3, and node 1 within this process.
 async fn start_with<S: StateMachine>(cluster: &mut Cluster) -> NodeHandle {
-    let node = Node::<S>::builder(cluster.file(), NodeId(1)).spawn().await.unwrap();
+    let node =
+        Node::<S>::builder(cluster.file(), NodeId(1)).allow_volatile_data().spawn().await.unwrap();
     cluster.start(2);
     cluster.start(3);
     node

@@ -80,7 +80,7 @@ fn a_node_is_alive_while_the_steps_of_a_migration_or_of_its_replay_advance() {
     let file = folder.path().join("cluster.toml");
     let runtime = || tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let start = || {
-        let node = Node::<OnDisk<SqlStore<Slow>>>::builder(&file, NodeId(1));
+        let node = Node::<OnDisk<SqlStore<Slow>>>::builder(&file, NodeId(1)).allow_volatile_data();
         runtime().block_on(node.http(http.parse().unwrap()).spawn_typed()).unwrap()
     };
 

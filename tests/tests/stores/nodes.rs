@@ -134,7 +134,9 @@ impl DiskStateMachine for Probed {
 async fn start(probe: &Arc<Probe>) -> (Cluster, NodeHandle, Client) {
     let mut cluster = Cluster::with_http("disk-counter", &["init"]);
     cluster.edit("every_bytes = 33554432", "every_bytes = 500");
-    let node = Node::<Service>::builder(cluster.file(), NodeId(1)).database(probe.clone());
+    let node = Node::<Service>::builder(cluster.file(), NodeId(1))
+        .allow_volatile_data()
+        .database(probe.clone());
     let node = node.spawn().await.unwrap();
     cluster.start(2);
     cluster.transfer_leadership(1);
@@ -238,7 +240,9 @@ async fn the_replay_at_a_start_commits_when_the_database_wants_it() {
     node.stop().await;
     std::fs::remove_dir_all(cluster.node_folder(1).join("data/database")).unwrap();
     let probe = Arc::new(Probe { wants_commits: true, ..Probe::default() });
-    let node = Node::<Service>::builder(cluster.file(), NodeId(1)).database(probe.clone());
+    let node = Node::<Service>::builder(cluster.file(), NodeId(1))
+        .allow_volatile_data()
+        .database(probe.clone());
     let node = node.spawn().await.unwrap();
     assert_eq!(probe.most_uncommitted.load(Ordering::Relaxed), 1);
     node.stop().await;

@@ -319,6 +319,7 @@ impl Children {
             .arg(self.cluster_path())
             .args(["--node", &node.0.to_string(), "--until-stdin-closes"])
             .args(self.has_controls.then_some("--demo"))
+            .env("PAXOS_SETTINGS", "allow_volatile_data = true")
             .current_dir(self.folder.path())
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())

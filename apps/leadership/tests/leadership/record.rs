@@ -24,7 +24,9 @@ async fn the_heartbeats_of_a_cluster_are_recorded_and_replayed() {
 
     let mut nodes = Vec::new();
     for node in file.nodes.into_keys() {
-        nodes.push(Node::<Sum>::builder(&cluster, node).spawn().await.unwrap());
+        nodes.push(
+            Node::<Sum>::builder(&cluster, node).allow_volatile_data().spawn().await.unwrap(),
+        );
     }
     nodes[0].leadership().wait_for(|it| it.leader.is_some()).await.unwrap();
     let (code, _, stderr) = record(["--duration", "3s"]);

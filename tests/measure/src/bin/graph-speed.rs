@@ -36,7 +36,12 @@ async fn main() -> Result<(), Box<dyn Error>> {
     paxos_actors::init::<Counters>(&options)?;
     let mut nodes = Vec::new();
     for id in (1..=3).map(NodeId) {
-        nodes.push(Node::<Counters>::builder(folder.path().join(CLUSTER_FILE), id).spawn().await?);
+        nodes.push(
+            Node::<Counters>::builder(folder.path().join(CLUSTER_FILE), id)
+                .allow_volatile_data()
+                .spawn()
+                .await?,
+        );
     }
     increment(nodes[0].client(), 1).await;
     let leader = nodes[0].leadership().borrow().leader.ok_or("node 1 knows no leader")?;

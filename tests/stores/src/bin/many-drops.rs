@@ -113,7 +113,8 @@ async fn run<S: Counting>(drops: u64) -> Outcome {
     let mut loads = JoinSet::new();
     let mut watchers = JoinSet::new();
     for index in 0..3 {
-        let builder = Node::<S>::builder(home.path().join(CLUSTER_FILE), NodeId(index as u64 + 1));
+        let builder = Node::<S>::builder(home.path().join(CLUSTER_FILE), NodeId(index as u64 + 1))
+            .allow_volatile_data();
         let node = builder.restart_after_panics().spawn_typed().await?.with_timeout(PATIENCE);
         let led = progress.clone();
         tokio::spawn(node.lead(async move |_, fence| {

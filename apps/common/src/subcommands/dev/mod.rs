@@ -109,7 +109,7 @@ impl DevCommand {
             let signals = Signals::catch()?;
             for config in configs {
                 let id = config.node;
-                let node = setup.complete(config.into());
+                let node = setup.complete(config.into()).allow_volatile_data();
                 let node = if never_drops { node.never_drop() } else { node };
                 nodes.push(node.spawn().await.map_err(|error| self.on_start_error(id, error))?);
             }
