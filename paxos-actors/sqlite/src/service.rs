@@ -172,8 +172,7 @@ pub trait SqlService: 'static {
     /// Called on each node of a restored cluster, after it has imported the backup. Default: does
     /// nothing.
     ///
-    /// A cluster that forms empty has no tables yet, and gets no call. Start its ids at
-    /// [`Context::first_number`], so that it reuses none of a lost cluster.
+    /// A cluster that is founded on waiting hosts calls it too, after all migrations.
     ///
     /// # Errors
     /// A refusal, which keeps the node from starting.

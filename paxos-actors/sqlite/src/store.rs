@@ -367,6 +367,10 @@ impl<S: SqlService> DiskStateMachine for SqlStore<S> {
         Ok(Some(counts))
     }
 
+    fn create_schema(&mut self) -> io::Result<()> {
+        self.migrate_offline(S::VERSION)
+    }
+
     fn write_plain_file(self, file: &Path) -> io::Result<()> {
         let store = self.readers.file.clone();
         drop(self);
@@ -415,6 +419,7 @@ impl<S: SqlService> DiskStateMachine for SqlStore<S> {
         let writer = self.writer.get_mut();
         // A restored cluster has no old log, so any SQLite may run it.
         writer.position.engine = 0;
+        // Release 0.5.0 has founded clusters without tables, and their logs must replay.
         if writer.position.version == 0 {
             return Ok(());
         }

@@ -86,6 +86,7 @@ pub(crate) trait AnyDatabase: Any + Send {
     fn commit(&mut self, position: &[u8]) -> io::Result<()>;
     fn view(&self, version: u32) -> io::Result<View>;
     fn import(&mut self, version: u32, from: &mut dyn BufRead) -> io::Result<()>;
+    fn create_schema(&mut self) -> io::Result<()>;
     fn on_restore(&mut self, first_number: u64) -> io::Result<()>;
     fn commit_unsynced(&mut self, next: Slot, position: &[u8]) -> io::Result<bool>;
     fn sync(&mut self, done: SyncCallback);
@@ -391,6 +392,10 @@ impl<D: DiskStateMachine> AnyDatabase for D {
         } else {
             Err(io::Error::other("`import` has not read the whole export"))
         }
+    }
+
+    fn create_schema(&mut self) -> io::Result<()> {
+        DiskStateMachine::create_schema(self)
     }
 
     fn on_restore(&mut self, first_number: u64) -> io::Result<()> {

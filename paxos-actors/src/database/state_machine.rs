@@ -257,6 +257,13 @@ pub trait DiskStateMachine: Send + Sized + 'static {
         self.read_plain_file(file, version).map(|()| None)
     }
 
+    /// Creates the tables of the empty database from which a cluster is founded, so that
+    /// [`on_restore`](Self::on_restore) finds them. Only the founder calls it.
+    #[doc(hidden)]
+    fn create_schema(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+
     /// Writes the last commit into a new file for other programs. The file is on the disk of the
     /// database, whose folder is deleted afterwards.
     ///

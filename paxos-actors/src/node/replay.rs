@@ -167,6 +167,11 @@ impl LogReplay {
         Ok(LogReplay::new(replica, cluster, folder))
     }
 
+    /// Creates the tables of a new database.
+    pub(super) fn create_schema(&mut self) -> io::Result<()> {
+        database_of(&mut *self.replica).usable()?.create_schema()
+    }
+
     /// Begins with the last commit of a database, or else with an empty state. It uses a copy,
     /// because a database writes to its files when it opens.
     pub(super) fn of_database(

@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use paxos_actors::{Context, DiskStateMachine, OnDisk, ServiceRefusal, Time};
+use paxos_actors::{Context, DiskStateMachine, Node, OnDisk, PeerConfig, ServiceRefusal, Time};
 use paxos_core::{Membership, NodeId, ReadLevel};
 use paxos_machines::{
     ClusterSpec, LinkProfile, NoCheckers, Printed, Trace, VirtualCluster, in_virtual_time,
@@ -12,6 +12,8 @@ use paxos_machines::{
 use paxos_net::ClientError;
 use paxos_sqlite::{QueryContext, SqlReader, SqlService, SqlStore, SqlTransaction, params};
 use paxos_testkit::Local;
+use serde_json::json;
+use sql::{SqlCommand, SqlText, SqlValue};
 
 use crate::bare_store::BareStore;
 
@@ -190,4 +192,65 @@ fn a_call_that_differs_when_it_is_repeated_stops_the_node() {
     notes.apply(texts(&["a", "outside"])).unwrap();
     notes.apply(texts(&["INSERT OR ROLLBACK INTO notes (text) VALUES ('a')"])).unwrap_err();
     assert!(notes.store().commit(b"").unwrap_err().to_string().contains("not deterministic"));
+}
+
+#[test]
+fn sql_text_changes_values_only_in_its_old_versions() {
+    let values = |version, params| {
+        let mut service = Local::<OnDisk<SqlStore<SqlText>>>::in_version(version);
+        let command = SqlCommand::new("SELECT ?, 9e999, CAST(x'ff' AS TEXT)", params);
+        service.try_execute(command).map(|reply| json!(reply.rows[0]))
+    };
+    let large = || vec![SqlValue::TooLarge(u64::MAX)];
+    let nan = || vec![SqlValue::Real(f64::NAN)];
+    assert_eq!(values(2, large()), Ok(json!([u64::MAX as f64, "Inf", {"blob": "/w=="}])));
+    assert_eq!(values(2, nan()).unwrap()[0], json!(null));
+    assert!(values(3, large()).unwrap_err().contains("an integer of SQLite"));
+    assert!(values(3, nan()).unwrap_err().contains("no NaN"));
+}
+
+/// Stores the argument of each `on_restore`.
+struct Restores;
+
+impl SqlService for Restores {
+    const NAME: &'static str = "restores";
+    type Command = ();
+    type Reply = ();
+    type Query = ();
+    type Answer = Vec<i64>;
+
+    fn migrate(database: &SqlTransaction, _: u32) -> Result<(), ServiceRefusal> {
+        database.execute("CREATE TABLE restores (first)", params![])?;
+        Ok(())
+    }
+
+    fn apply(_: &SqlTransaction, _: &mut Context, (): ()) -> Result<(), ServiceRefusal> {
+        Ok(())
+    }
+
+    fn query(database: &SqlReader, _: &QueryContext, (): ()) -> Result<Vec<i64>, ServiceRefusal> {
+        Ok(database.query("SELECT first FROM restores", params![], |row| row.get(0))?)
+    }
+
+    fn on_restore(database: &SqlTransaction, first_number: u64) -> Result<(), ServiceRefusal> {
+        database.execute("INSERT INTO restores VALUES (?)", params![first_number as i64])?;
+        Ok(())
+    }
+}
+
+#[tokio::test]
+async fn a_cluster_that_is_founded_on_waiting_hosts_calls_on_restore_once() {
+    type Service = OnDisk<SqlStore<Restores>>;
+    let home = tempfile::tempdir().unwrap();
+    let address = paxos_app::ports::free_addresses(1).unwrap().remove(0);
+    let secret =
+        "7c1f0e9ab35d48c6a2f4e81b90d7653c4be8a1f27d0c9356e4b1a8f03c7d92e5".parse().unwrap();
+    let config = PeerConfig::new(address.parse().unwrap(), secret, home.path());
+    let builder = Node::<Service>::from_peers(config.clone()).allow_volatile_data();
+    let (node, founded) = tokio::join!(builder.spawn_typed(), config.init::<Service>());
+    founded.unwrap();
+    let node = node.unwrap().with_timeout(Duration::from_secs(60));
+    let calls = node.client().query(&()).await.unwrap();
+    assert!(matches!(calls[..], [first] if first > 1_000_000_000_000_000), "{calls:?}");
+    node.stop().await;
 }

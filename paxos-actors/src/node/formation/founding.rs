@@ -84,7 +84,9 @@ fn empty_state(
     let cluster = ClusterId(0);
     let mut replica = empty_replica(&service, version)?;
     let replay = if replica.database().is_some() {
-        LogReplay::with_new_database(replica, opener.as_ref(), cluster, scratch)?
+        let mut replay = LogReplay::with_new_database(replica, opener.as_ref(), cluster, scratch)?;
+        replay.create_schema()?;
+        replay
     } else {
         LogReplay::new(replica, cluster, tempfile::tempdir_in(scratch)?)
     };
