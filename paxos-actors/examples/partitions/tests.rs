@@ -41,7 +41,9 @@ async fn keys_and_leaders_are_spread_and_survive_the_loss_of_a_host() {
     for host in 1..=3 {
         for file in cluster_files(home.path()).unwrap() {
             let settings = file.with_file_name(format!("node-{host}")).join("settings.toml");
-            fs::write(settings, "allow_volatile_data = true").unwrap();
+            // The file of the preferred leader exists already, and has its priority.
+            let others = fs::read_to_string(&settings).unwrap_or_default();
+            fs::write(settings, format!("allow_volatile_data = true\n{others}")).unwrap();
         }
         hosts.push(spawn_nodes(home.path(), NodeId(host)).await.unwrap());
     }
