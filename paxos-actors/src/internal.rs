@@ -21,6 +21,7 @@ pub use crate::http::{event_id::reprint_event_id, token::tokens_in};
 pub use crate::log::error::LOST_DATA_ADVICE;
 pub use crate::log::evicted::EvictedLog;
 pub use crate::log::inspection::without_recovered_values;
+pub use crate::log::staging::private_folder;
 pub use crate::log::stored_gate::StoredGate;
 pub use crate::log::writer::{evicted_log, open_log};
 pub use crate::node::admin::backup::{MANIFEST, NewBackup, STATE, check_is_empty, claim_folder};

@@ -18,7 +18,10 @@ pub use crate::endpoint::dial::link::{end_former_lives, peer_versions};
 pub use crate::endpoint::incoming_order::IncomingOrder;
 pub use crate::endpoint::state::socket::EndpointSocket;
 pub use crate::endpoint::waiting::{MemberDial, MemberDials, WaitingAnswer, WaitingEndpoint};
-pub use crate::pki::variables::VARIABLE_NAMES;
+pub use crate::pki::git_ignore::{GIT_IGNORE, KEY_PATTERNS, keep_out_of_git};
+pub use crate::pki::host_name::FURTHER_NAMES_MAX;
+pub use crate::pki::private_file::{PrivateFileError, open_private};
+pub use crate::pki::variables::{SECRET_VARIABLES, VARIABLE_NAMES};
 #[cfg(feature = "secret")]
 pub use crate::pki::{secret::derive_authority, secret_authority::SecretAuthority};
 pub use crate::transport::busy_port::retry_while_in_use;

@@ -1,11 +1,14 @@
 //! The place of a database that belongs to no node.
 
 use std::any::Any;
+use std::env::temp_dir;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
 use tempfile::TempDir;
+
+use crate::log::staging::private_folder;
 
 /// Keeps the commits of a database across simulated crashes, until it is dropped.
 ///
@@ -26,7 +29,8 @@ impl ScratchSpace {
     /// # Errors
     /// If the first call cannot create it.
     pub fn folder(&mut self) -> io::Result<&Path> {
-        let folder = self.folder.take().map_or_else(tempfile::tempdir, Ok)?;
+        let folder =
+            self.folder.take().map_or_else(|| private_folder(&temp_dir(), "scratch-"), Ok)?;
         Ok(self.folder.insert(folder).path())
     }
 

@@ -89,6 +89,8 @@ fn forbid_caching<B>(response: &mut HttpResponse<B>) {
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::fs::PermissionsExt;
+
     use actix_web::body::BoxBody;
     use actix_web::middleware::from_fn;
     use actix_web::test::{TestRequest, call_service, init_service};
@@ -113,6 +115,11 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         if let Some(token) = token {
             std::fs::write(folder.path().join("http-token"), token).unwrap();
+            std::fs::set_permissions(
+                folder.path().join("http-token"),
+                PermissionsExt::from_mode(0o600),
+            )
+            .unwrap();
         }
         let address = "0.0.0.0:0".parse().unwrap();
         let access =

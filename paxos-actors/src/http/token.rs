@@ -1,11 +1,12 @@
 //! The token of callers without a certificate. It follows its file.
 
-use std::fs::File;
+use std::fs::{self, Permissions};
 use std::io::{self, Read};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use parking_lot::RwLock;
+use paxos_net::internal::{PrivateFileError, open_private};
 
 use super::response_headers::AcceptedSchemes;
 
@@ -29,13 +30,13 @@ struct StoredToken {
     text: String,
     /// Its lines without comments and line breaks; `None` if that is too short.
     token: Option<String>,
-    others_can_read: bool,
 }
 
 impl TokenFile {
     /// Reads the file in the folder of a node, if there is one.
     pub(super) fn open(folder: &Path) -> Result<Self, String> {
         let file = TokenFile { path: folder.join(TOKEN_FILE), contents: RwLock::new(Ok(None)) };
+        undo_group_of_volume(folder, &file.path).ok();
         file.store(Ok(read(&file.path)?));
         Ok(file)
     }
@@ -91,9 +92,6 @@ impl TokenFile {
             Ok(Some(stored)) if stored.forms().next().is_none() => {
                 tracing::info!("HTTP accepts no token, because {path} has none");
             }
-            Ok(Some(stored)) if stored.others_can_read => {
-                tracing::warn!("other users can read the token in {path}: run chmod o-r on it");
-            }
             Ok(Some(_)) => tracing::info!("HTTP accepts the token in {path}"),
             Ok(None) => tracing::info!("HTTP accepts no token, because {path} is gone"),
             Err(error) => tracing::warn!("HTTP accepts no token: {error}"),
@@ -103,9 +101,9 @@ impl TokenFile {
 }
 
 impl StoredToken {
-    fn new(text: String, others_can_read: bool) -> Self {
+    fn new(text: String) -> Self {
         let token: String = lines(&text).filter(|line| !is_comment(line)).collect();
-        StoredToken { text, token: (token.len() >= TOKEN_MIN).then_some(token), others_can_read }
+        StoredToken { text, token: (token.len() >= TOKEN_MIN).then_some(token) }
     }
 
     /// A comment is never a part of a token. Otherwise the holder of a token that was commented out
@@ -135,7 +133,7 @@ impl StoredToken {
 
 /// For the fuzzer: the tokens that a file with this text makes valid, and the warning about it.
 pub fn tokens_in(text: &str) -> Option<(Vec<String>, Option<&'static str>)> {
-    let stored = parse(text, false)?;
+    let stored = parse(text)?;
     Some((stored.forms().map(str::to_owned).collect(), stored.flaw()))
 }
 
@@ -151,27 +149,37 @@ fn fits_header(text: &str) -> bool {
     text.bytes().all(|byte| byte.is_ascii_graphic() || b" \t".contains(&byte))
 }
 
+/// When Kubernetes mounts a volume for an `fsGroup`, it lets that group read and write each file,
+/// and marks each folder as set-group-ID. The node could then not start with its own token.
+fn undo_group_of_volume(folder: &Path, file: &Path) -> io::Result<()> {
+    let mode = |path| fs::metadata(path).map(|metadata| metadata.permissions().mode());
+    if mode(folder)? & 0o2000 != 0 && mode(file)? & 0o777 == 0o660 {
+        fs::set_permissions(file, Permissions::from_mode(0o600))?;
+    }
+    Ok(())
+}
+
 fn read(path: &Path) -> Result<Option<StoredToken>, String> {
-    let text_and_mode = File::open(path).and_then(|file| {
-        let mode = file.metadata()?.permissions().mode();
-        Ok((io::read_to_string(file.take(2 * TOKEN_MAX as u64))?, mode))
-    });
-    let (text, mode) = match text_and_mode {
-        Ok(found) => found,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+    let text = open_private(path)
+        .and_then(|file| Ok(io::read_to_string(file.take(2 * TOKEN_MAX as u64))?));
+    let text = match text {
+        Ok(text) => text,
+        Err(PrivateFileError::Io(error)) if error.kind() == io::ErrorKind::NotFound => {
+            return Ok(None);
+        }
         Err(error) => return Err(format!("{}: {error}", path.display())),
     };
-    parse(&text, mode & 0o004 != 0).map(Some).ok_or_else(|| {
+    parse(&text).map(Some).ok_or_else(|| {
         let path = path.display();
         format!("{path}: a token needs at least {TOKEN_MIN} characters, and at most {TOKEN_MAX}")
     })
 }
 
 /// `None` if the text is too short or too long.
-fn parse(text: &str, others_can_read: bool) -> Option<StoredToken> {
+fn parse(text: &str) -> Option<StoredToken> {
     let text = text.trim_start_matches('\u{feff}').trim();
     let has_valid_length = (TOKEN_MIN..=TOKEN_MAX).contains(&text.len());
-    has_valid_length.then(|| StoredToken::new(text.to_owned(), others_can_read))
+    has_valid_length.then(|| StoredToken::new(text.to_owned()))
 }
 
 /// Compares two secrets in a time that does not depend on where they differ.
@@ -193,18 +201,37 @@ mod tests {
             between in "\r?\n( *#[ -~]*\r?\n)*",
         ) {
             let token = format!("{start}{end}");
-            assert_eq!(StoredToken::new(token.clone(), false).flaw(), None);
+            assert_eq!(StoredToken::new(token.clone()).flaw(), None);
             let text = format!("{start}{between}{end}");
-            let stored = StoredToken::new(text.clone(), false);
+            let stored = StoredToken::new(text.clone());
             assert!(stored.forms().next() == Some(&*token) && stored.flaw().is_some());
             assert_eq!(stored.forms().any(|form| form == text), !text.contains('#'));
         }
     }
 
     #[test]
+    fn a_token_that_others_can_read_is_refused_at_the_start_and_later() {
+        const TOKEN: &str = "0123456789abcdef";
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join(TOKEN_FILE);
+        let chmod = |path, mode| fs::set_permissions(path, Permissions::from_mode(mode)).unwrap();
+        fs::write(&path, TOKEN).unwrap();
+        chmod(&*path, 0o660);
+        assert!(TokenFile::open(folder.path()).err().unwrap().contains("chmod 600"));
+
+        // A volume of Kubernetes has these modes.
+        chmod(folder.path(), 0o2770);
+        let file = TokenFile::open(folder.path()).unwrap();
+        assert!(file.accepts(TOKEN));
+        chmod(&path, 0o644);
+        file.reload();
+        assert!(!file.accepts(TOKEN) && TokenFile::open(folder.path()).is_err());
+    }
+
+    #[test]
     fn a_comment_is_never_a_token() {
         for text in ["# 0123456789abcdef", "#0123456789abcdef", "# the token of May\nshort"] {
-            let stored = StoredToken::new(text.to_owned(), false);
+            let stored = StoredToken::new(text.to_owned());
             assert!(stored.forms().next().is_none() && stored.flaw().is_some(), "{text}");
         }
     }
@@ -217,7 +244,7 @@ mod tests {
             "\"0123456789abcdef\"",
             "0123456789abcdefä",
         ] {
-            let stored = StoredToken::new(text.to_owned(), false);
+            let stored = StoredToken::new(text.to_owned());
             assert!(stored.forms().all(|form| form == text) && stored.flaw().is_some(), "{text}");
         }
     }

@@ -7,6 +7,7 @@ use paxos_core::{
     Ballot, ClusterId, Fork, FrameworkVersion, Life, MemberRole, Membership, NodeId, Record,
     RunAncestry, Slot,
 };
+use paxos_net::internal::GIT_IGNORE;
 use serde::{Deserialize, Serialize};
 
 use super::checksum::{Checksum, ChecksumSecret, FrameKey};
@@ -111,7 +112,7 @@ fn format_with_version(
     identity: &DataIdentity,
     version: FrameworkVersion,
 ) -> Result<(), FormatError> {
-    if let Some(found) = disk.list()?.into_iter().find(|name| name != LOCK) {
+    if let Some(found) = disk.list()?.into_iter().find(|name| name != LOCK && name != GIT_IGNORE) {
         return Err(FormatError::NotEmpty { path: disk.path().to_owned(), found });
     }
     write_first_files(disk, identity, Life::FIRST, version)
@@ -223,7 +224,7 @@ pub(crate) fn read_any(disk: &mut dyn Disk) -> Result<(DataIdentity, DirectorySt
         listed => listed?,
     };
     let path = disk.path().to_owned();
-    if names.iter().all(|name| name == LOCK || name == SNAPSHOTS) {
+    if names.iter().all(|name| [LOCK, SNAPSHOTS, GIT_IGNORE].contains(&name.as_str())) {
         return Err(OpenError::MissingData { path });
     }
     if !names.iter().any(|name| name == IDENTITY) {

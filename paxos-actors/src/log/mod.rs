@@ -42,7 +42,7 @@ mod slot_index;
 mod snapshot_content;
 mod snapshot_file;
 mod snapshots;
-mod staging;
+pub(crate) mod staging;
 pub(crate) mod stored_gate;
 mod system;
 pub(crate) mod writer;

@@ -1,9 +1,12 @@
 //! Fills a folder so that the work can be interrupted, repeated and started twice.
 
-use std::fs::{self, DirBuilder, File};
+use std::fs::{self, DirBuilder, File, Permissions};
 use std::io::{self, ErrorKind};
-use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
+use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
+
+use paxos_net::internal::{GIT_IGNORE, keep_out_of_git};
+use tempfile::TempDir;
 
 /// A private subfolder for unfinished files, which one process has at a time. Dropping it removes
 /// all that is not published. After a crash, the next claim does that.
@@ -49,12 +52,19 @@ impl Staging {
         let staging = Staging { folder, path, lock, created };
         staging.clear()?;
         DirBuilder::new().mode(0o700).create(&staging.path)?;
+        // A crash leaves the subfolder. On a full disk, the work itself reports the error.
+        keep_out_of_git(&staging.path, &["*"]).ok();
         Ok(staging)
     }
 
     /// The subfolder.
     pub fn path(&self) -> &Path {
         &self.path
+    }
+
+    /// The folder that gets the files.
+    pub(crate) fn folder(&self) -> &Path {
+        &self.folder
     }
 
     /// A file in the folder that has the name of an unfinished one.
@@ -90,6 +100,9 @@ impl Staging {
         let mut moves = Vec::new();
         for entry in fs::read_dir(self.path.join(below))? {
             let name = below.join(entry?.file_name());
+            if name == Path::new(GIT_IGNORE) {
+                continue;
+            }
             if self.path.join(&name).is_dir() && self.folder.join(&name).is_dir() {
                 moves.extend(self.moves(&name)?);
             } else {
@@ -140,6 +153,16 @@ impl Drop for Staging {
         // This fails at the first folder that has a file.
         self.created.iter().try_for_each(fs::remove_dir).ok();
     }
+}
+
+/// A temporary folder in `parent` that other users cannot enter. By default they could, and would
+/// read the copies of a state in it.
+///
+/// # Errors
+/// Those of the file system.
+pub fn private_folder(parent: &Path, prefix: &str) -> io::Result<TempDir> {
+    let mode = Permissions::from_mode(0o700);
+    tempfile::Builder::new().prefix(prefix).permissions(mode).tempdir_in(parent)
 }
 
 fn sync(path: &Path) -> io::Result<()> {

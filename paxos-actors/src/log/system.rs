@@ -55,6 +55,7 @@ pub(super) fn boot_id() -> Option<Vec<u8>> {
 pub(super) fn boot_id() -> Option<Vec<u8>> {
     let name =
         if cfg!(target_os = "linux") { "kernel.random.boot_id" } else { "kern.bootsessionuuid" };
-    let output = std::process::Command::new("/usr/sbin/sysctl").args(["-n", name]).output().ok()?;
+    let mut sysctl = std::process::Command::new("/usr/sbin/sysctl");
+    let output = sysctl.args(["-n", name]).env_clear().output().ok()?;
     output.status.success().then_some(output.stdout)
 }

@@ -16,6 +16,7 @@ use paxos_core::{
 };
 use paxos_net::authority::LEAF_LIFE;
 use paxos_net::certs::CertsError;
+use paxos_net::internal::{GIT_IGNORE, KEY_PATTERNS, keep_out_of_git};
 use paxos_net::{Authority, HostName, Identity, IdentityRole};
 use thiserror::Error;
 
@@ -128,7 +129,8 @@ impl InitOptions {
 
 impl ExtendedInitOptions {
     /// Checks these options against a membership, and gives it the selected quorums.
-    pub(super) fn apply(&self, membership: Membership) -> Result<Membership, InitError> {
+    #[doc(hidden)]
+    pub fn apply(&self, membership: Membership) -> Result<Membership, InitError> {
         let can_lead = |node: NodeId| membership.candidates().any(|candidate| candidate == node);
         if let Some(&node) = self.priorities.keys().find(|node| !can_lead(**node)) {
             return Err(InitError::Priority { node });
@@ -421,6 +423,13 @@ fn create(
         }
     }
     write(folder.join(CLUSTER_FILE), &text)?;
+    // These folders may exist, and then keep their own `.gitignore`.
+    for name in [AUTHORITY_FOLDER, "client", "admin"] {
+        if target.join(name).join(GIT_IGNORE).exists() {
+            keep_out_of_git(&target.join(name), KEY_PATTERNS).map_err(unwritable)?;
+            std::fs::remove_file(folder.join(name).join(GIT_IGNORE)).map_err(unwritable)?;
+        }
+    }
     if let Some(path) = staging.conflict().map_err(unwritable)? {
         return Err(CertsError::Exists { path }.into());
     }
@@ -475,7 +484,10 @@ fn create_unformatted_folder(
     let peer = Identity::peer(identity.cluster, identity.node);
     let host = HostName::of_address(address);
     authority.issue_with_names(&peer, LEAF_LIFE, host.as_slice())?.save(folder)?;
-    Ok(Directory::create(folder.join(DATA))?)
+    let path = folder.join(DATA);
+    let data = Directory::create(&path)?;
+    keep_out_of_git(&path, &["*"]).map_err(|source| InitError::Write { path, source })?;
+    Ok(data)
 }
 
 fn random<const N: usize>() -> Result<[u8; N], InitError> {

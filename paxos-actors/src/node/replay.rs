@@ -15,6 +15,7 @@ use crate::actors::state::database::folder::database_of;
 use crate::config::start_error::StartError;
 use crate::database::Opener;
 use crate::database::{applied_position_of, head_of};
+use crate::log::staging::private_folder;
 use crate::log::{Directory, SnapshotContent, Snapshots, snapshot_name};
 use crate::runtime::service::{AnyService, ApplyError, BoxedReplica, panics};
 
@@ -136,7 +137,7 @@ impl LogReplay {
         let content = SnapshotContent::read(cluster, &mut file).map_err(failed)?.map_err(failed)?;
         let state = original_snapshot(content.state);
         let replica = (service.restore_verified)(&state).map_err(failed)?;
-        let folder = tempfile::tempdir_in(scratch).map_err(failed)?;
+        let folder = private_folder(scratch, "replay-").map_err(failed)?;
         let mut replay = LogReplay::new(replica, cluster, folder);
         match ((service.opener)(), content.export_offset) {
             (None, None) => {}
@@ -161,7 +162,7 @@ impl LogReplay {
         cluster: ClusterId,
         scratch: &Path,
     ) -> io::Result<Self> {
-        let folder = tempfile::tempdir_in(scratch)?;
+        let folder = private_folder(scratch, "replay-")?;
         let database = replica.database().ok_or(io::ErrorKind::Unsupported)?;
         database.attach(opener.unwrap_or(&database.opener()).open(folder.path(), false)?.0);
         Ok(LogReplay::new(replica, cluster, folder))
@@ -181,7 +182,7 @@ impl LogReplay {
         database: Option<&Path>,
         scratch: &Path,
     ) -> Result<Self, LogReplayError> {
-        let folder = tempfile::tempdir_in(scratch).map_err(failed)?;
+        let folder = private_folder(scratch, "replay-").map_err(failed)?;
         database.map_or(Ok(()), |from| copy_folder(from, folder.path())).map_err(failed)?;
         let opened = (service.opener)().map(|opener| opener.open(folder.path(), false));
         let (opened, position) = opened.transpose().map_err(failed)?.unzip();

@@ -19,6 +19,7 @@ use crate::actors::state::database::folder::{FreeSpace, database_of, is_database
 use crate::config::start_error::StartError;
 use crate::database::state_machine::PlainFileCounts;
 use crate::database::{AnyDatabase, DiskStateMachine, OnDisk, applied_position_of};
+use crate::log::staging::private_folder;
 use crate::log::{SNAPSHOTS, SnapshotContent};
 use crate::runtime::clock::Clock;
 use crate::runtime::service::{AnyService, BoxedReplica};
@@ -171,7 +172,7 @@ fn import<S: StateMachine>(
     let unopened = |error| {
         TrialFailure::Untried(format!("no database opens in {}: {error}", scratch.display()))
     };
-    let folder = tempfile::tempdir_in(scratch).map_err(unopened)?;
+    let folder = private_folder(scratch, "import-").map_err(unopened)?;
     let (mut database, _) = opener.open(folder.path(), false).map_err(unopened)?;
     file.seek(SeekFrom::Start(offset)).map_err(failed)?;
     let mut export = BufReader::with_capacity(READ_BYTES, SpaceCheck { file, folder: scratch });

@@ -7,12 +7,13 @@ use std::time::Duration;
 use paxos_core::{
     ClusterId, Election, Envelope, LeaderChange, Message, NodeId, Record, Role, Slot, Value,
 };
+use paxos_net::internal::keep_out_of_git;
 use paxos_net::{Credentials, Network};
 
 use crate::config::start_error::StartError;
 use crate::log::{
-    Directory, DirectoryLock, Disk, Inspection, LockError, OpenError, SNAPSHOTS, SnapshotError,
-    SnapshotReport, Snapshots, read_identity,
+    Directory, DirectoryLock, Disk, IDENTITY, Inspection, LockError, OpenError, SNAPSHOTS,
+    SnapshotError, SnapshotReport, Snapshots, read_identity,
 };
 use crate::runtime::clock::Clock;
 
@@ -56,6 +57,11 @@ impl Environment {
     pub(crate) fn of_folders(folder: &Path, data: &Path) -> Result<Self, StartError> {
         let credentials = Credentials::load(folder)?;
         let lock = require_directory(DirectoryLock::acquire(data))?;
+        // Without an identity, the path may be wrong, and lead to a user's own files.
+        if data.join(IDENTITY).exists() {
+            // A node must start on a full disk.
+            keep_out_of_git(data, &["*"]).ok();
+        }
         Ok(Environment {
             credentials,
             disk: Box::new(Directory::of_node(data, lock.files.clone())),

@@ -13,6 +13,7 @@ mod repeats;
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};
+use std::os::unix::fs::PermissionsExt;
 use std::time::Duration;
 
 use crate::sum::Sum;
@@ -334,6 +335,7 @@ async fn sec22_other_hosts_need_tls_and_a_certificate_or_token() {
     cluster.nodes.pop().unwrap().stop().await;
     let token = cluster.files.path("node-3/http-token");
     std::fs::write(&token, "short\n").unwrap();
+    std::fs::set_permissions(&token, PermissionsExt::from_mode(0o600)).unwrap();
     let any = SocketAddr::from(([0, 0, 0, 0], 0));
     let error = cluster.start_node(3, any).await.err().unwrap().to_string();
     assert!(error.contains("a token needs at least 16 characters"), "{error}");

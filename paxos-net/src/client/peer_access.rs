@@ -1,5 +1,6 @@
 //! Creates a client from a list of peers and a credential, without a cluster file.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use paxos_core::{ClusterId, NodeId};
@@ -48,7 +49,10 @@ impl PeerAccess {
         variables.check()?;
         PeerList::from_variables(variables)?;
         let credentials = match variables.secret("PAXOS_CREDENTIAL", Credentials::from_line)? {
-            Some(credentials) => credentials,
+            Some(credentials) => match variables.text("PAXOS_CREDENTIAL_FILE").map(PathBuf::from) {
+                Some(file) if file.is_file() => credentials.stored_in(file),
+                _ => credentials,
+            },
             None => {
                 refuse_empty_credential(variables)?;
                 admin_of_secret(variables)?

@@ -18,7 +18,7 @@ use x509_parser::prelude::{FromDer, X509Certificate};
 
 use crate::pki::certs::{self, CertsError};
 use crate::pki::credentials::{self, Credentials, Serial};
-use crate::pki::host_name::HostName;
+use crate::pki::host_name::{FURTHER_NAMES_MAX, HostName};
 use crate::pki::identity::{Identity, IdentityRole, server_name};
 use crate::pki::leaf::{
     AUTHORITY_FILE, AUTHORITY_KEY_FILE, CERTIFICATE_FILE, EARLIER_FILE, KEY_FILE, Leaf,
@@ -85,10 +85,11 @@ impl Authority {
     /// Reads a saved authority.
     ///
     /// # Errors
-    /// [`CertsError::Io`], [`CertsError::Unusable`].
+    /// [`CertsError::Io`], [`CertsError::Unusable`]. [`CertsError::Credentials`] if the key is
+    /// missing, or if other users can read it.
     pub fn load(folder: &Path) -> Result<Self, CertsError> {
         let trusted = certs::read(&folder.join(AUTHORITY_FILE))?;
-        let keys = certs::read(&folder.join(AUTHORITY_KEY_FILE))?;
+        let keys = credentials::read_key(&folder.join(AUTHORITY_KEY_FILE))?;
         Self::parse(trusted.as_bytes(), keys.as_bytes())
             .map_err(|error| CertsError::Unusable { path: folder.to_owned(), error })
     }
@@ -316,7 +317,11 @@ impl Authority {
         if let IdentityRole::Peer(node) = identity.role {
             let name = server_name(identity.cluster, node);
             params.subject_alt_names.push(SanType::DnsName(name.try_into()?));
-            for name in names.iter().collect::<BTreeSet<_>>() {
+            let names: BTreeSet<_> = names.iter().collect();
+            if names.len() > FURTHER_NAMES_MAX + 1 {
+                return Err(CertsError::TooManyNames);
+            }
+            for name in names {
                 params.subject_alt_names.push(name.entry()?);
             }
             params.extended_key_usages.push(ExtendedKeyUsagePurpose::ServerAuth);

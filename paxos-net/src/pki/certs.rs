@@ -8,6 +8,8 @@ use std::path::{Path, PathBuf};
 use thiserror::Error;
 
 use crate::pki::credentials::{self, Serial, without_bom};
+use crate::pki::git_ignore::{GIT_IGNORE, KEY_PATTERNS, keep_out_of_git};
+use crate::pki::host_name::FURTHER_NAMES_MAX;
 
 pub use crate::pki::leaf::{
     AUTHORITY_FILE, AUTHORITY_KEY_FILE, CERTIFICATE_FILE, EARLIER_FILE, KEY_FILE, Leaf,
@@ -63,10 +65,13 @@ pub enum CertsError {
     /// The certificate could not be created.
     #[error("cannot create a certificate: {0}")]
     Making(#[from] rcgen::Error),
+    /// The certificate would have too many names.
+    #[error("a node can have at most {FURTHER_NAMES_MAX} names besides its host: list fewer")]
+    TooManyNames,
 }
 
 impl Leaf {
-    /// Writes the three files to a folder that only its owner can access.
+    /// Writes the three files to a folder that only its owner can access. Git ignores them.
     ///
     /// # Errors
     /// [`CertsError::Exists`], [`CertsError::Io`].
@@ -103,7 +108,9 @@ pub(crate) fn create_folder(path: &Path) -> Result<(), CertsError> {
         .mode(0o700)
         .create(path)
         .and_then(|()| fs::set_permissions(path, Permissions::from_mode(0o700)))
-        .map_err(|error| CertsError::Io { path: path.to_owned(), error })
+        .map_err(|error| CertsError::Io { path: path.to_owned(), error })?;
+    keep_out_of_git(path, KEY_PATTERNS)
+        .map_err(|error| CertsError::Io { path: path.join(GIT_IGNORE), error })
 }
 
 pub(crate) fn read(path: &Path) -> Result<String, CertsError> {

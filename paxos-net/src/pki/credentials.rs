@@ -2,9 +2,8 @@
 
 use std::collections::BTreeSet;
 use std::fmt;
-use std::fs::{self, File};
-use std::io::{self, Read};
-use std::os::unix::fs::{MetadataExt, PermissionsExt};
+use std::fs;
+use std::io;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -23,13 +22,14 @@ use crate::pki::chain::Certificate;
 use crate::pki::host_name::HostName;
 use crate::pki::identity::{Identity, IdentityError};
 use crate::pki::leaf::{AUTHORITY_FILE, CERTIFICATE_FILE, KEY_FILE, Leaf};
+use crate::pki::private_file::{PrivateFileError, open_private};
 use crate::pki::validity::{ExpiryWarning, Validity};
 
 /// The certificate and private key of a node or a client, and the authorities that it trusts.
 #[derive(Debug)]
 pub struct Credentials {
-    /// Where they were read; empty if they are not stored in files.
-    folder: PathBuf,
+    /// The folder or the file from which they were read; empty if they are not stored.
+    source: PathBuf,
     identity: Identity,
     chain: Vec<CertificateDer<'static>>,
     key: PrivateKeyDer<'static>,
@@ -213,7 +213,7 @@ pub enum CredentialsError {
 impl Clone for Credentials {
     fn clone(&self) -> Self {
         Credentials {
-            folder: self.folder.clone(),
+            source: self.source.clone(),
             identity: self.identity.clone(),
             chain: self.chain.clone(),
             key: self.key.clone_key(),
@@ -266,21 +266,33 @@ impl Credentials {
         })?;
         CertifiedKey::from_der(chain.clone(), key.clone_key(), &ring_provider())
             .map_err(|error| CredentialsError::KeyMismatch { path, error })?;
-        let folder = folder.to_owned();
-        Ok(Credentials { folder, identity, chain, key, authorities, revocations })
+        let source = folder.to_owned();
+        Ok(Credentials { source, identity, chain, key, authorities, revocations })
+    }
+
+    /// Notes the regular file that has their line, so that a client follows its renewals.
+    pub(crate) fn stored_in(self, file: PathBuf) -> Self {
+        Credentials { source: file, ..self }
     }
 
     /// Whether they were read from files, which can change.
     pub fn are_stored(&self) -> bool {
-        !self.folder.as_os_str().is_empty()
+        !self.source.as_os_str().is_empty()
     }
 
     /// Reads the files again. Returns the new credentials if they differ and have the same
     /// identity. While files are being replaced, they may not match; then the result is `None`.
     pub async fn reload(&self) -> Option<Self> {
-        let folder = self.folder.clone();
+        let source = self.source.clone();
+        let load = move || {
+            if source.is_file() {
+                Ok(Self::from_line(&read_key(&source)?)?.stored_in(source))
+            } else {
+                Self::load(&source)
+            }
+        };
         // A disk that does not answer must not block the runtime.
-        let loaded = spawn_blocking(move || Self::load(&folder)).await.ok()?.ok()?;
+        let loaded = spawn_blocking(load).await.ok()?.ok()?;
         (loaded.identity == self.identity && !loaded.is_same_as(self)).then_some(loaded)
     }
 
@@ -401,20 +413,14 @@ fn read(path: &Path) -> Result<String, CredentialsError> {
     text.map_err(|error| CredentialsError::Io { path: path.to_owned(), error })
 }
 
-/// Reads a key that only its owner can read. A group may read a key of root, as mounted secrets
-/// have it. The mode is that of the open file, so it cannot change between the check and the read.
-fn read_key(path: &Path) -> Result<String, CredentialsError> {
-    let io = |error| CredentialsError::Io { path: path.to_owned(), error };
-    let mut file = File::open(path).map_err(io)?;
-    let metadata = file.metadata().map_err(io)?;
-    let mode = metadata.permissions().mode() & 0o7777;
-    let forbidden = if metadata.uid() == 0 { 0o037 } else { 0o077 };
-    if mode & forbidden != 0 {
-        return Err(CredentialsError::Exposed { path: path.to_owned(), mode });
-    }
-    let mut text = String::new();
-    file.read_to_string(&mut text).map_err(io)?;
-    Ok(without_bom(text))
+/// Reads a key that other users cannot read.
+pub(super) fn read_key(path: &Path) -> Result<String, CredentialsError> {
+    let text = open_private(path).and_then(|file| Ok(io::read_to_string(file)?));
+    let path = path.to_owned();
+    text.map(without_bom).map_err(|error| match error {
+        PrivateFileError::Io(error) => CredentialsError::Io { path, error },
+        PrivateFileError::Exposed(mode) => CredentialsError::Exposed { path, mode },
+    })
 }
 
 /// Editors on Windows put a byte order mark before the first line of a PEM file.
@@ -431,8 +437,11 @@ pub(crate) fn ring_provider() -> CryptoProvider {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::os::unix::fs::{MetadataExt, PermissionsExt};
     use std::time::Duration;
 
+    use crate::client::PeerAccess;
+    use crate::pki::Variables;
     use crate::pki::authority::Authority;
     use paxos_core::{ClusterId, NodeId};
 
@@ -503,6 +512,39 @@ mod tests {
             let error = Credentials::load(folder.path()).unwrap_err();
             assert!(matches!(error, CredentialsError::Exposed { .. }), "{error}");
             assert!(error.to_string().contains("key.pem"), "{error}");
+        }
+    }
+
+    #[test]
+    fn the_key_of_an_authority_that_others_can_read_is_refused() {
+        let folder = tempfile::tempdir().unwrap();
+        Authority::create(CLUSTER).unwrap().save(folder.path()).unwrap();
+        let key = folder.path().join(crate::pki::leaf::AUTHORITY_KEY_FILE);
+        fs::set_permissions(key, fs::Permissions::from_mode(0o644)).unwrap();
+        let error = Authority::load(folder.path()).err().unwrap().to_string();
+        assert!(error.contains("other users can read"), "{error}");
+    }
+
+    #[tokio::test]
+    async fn a_client_follows_the_file_of_its_credential() {
+        let authority = Authority::create(CLUSTER).unwrap();
+        let ada = Identity::client(CLUSTER, "ada").unwrap();
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let renew = || {
+            let credentials = Credentials::of_leaf(&authority.issue(&ada).unwrap()).unwrap();
+            fs::write(&file, credentials.to_line()).unwrap();
+            credentials.report()
+        };
+        renew();
+        let pairs =
+            [("PAXOS_PEERS", "h1:1"), ("PAXOS_CREDENTIAL_FILE", file.path().to_str().unwrap())];
+        let access = PeerAccess::from_variables(Variables::new(&pairs)).unwrap();
+        let mut credentials = access.credentials;
+        assert!(credentials.are_stored() && credentials.reload().await.is_none());
+        for _ in 0..2 {
+            let renewed = renew();
+            credentials = credentials.reload().await.unwrap();
+            assert_eq!(credentials.report(), renewed);
         }
     }
 

@@ -14,6 +14,10 @@ use x509_parser::prelude::{FromDer, X509Certificate};
 /// node could take its place.
 const RESERVED: &str = ".paxos.internal";
 
+/// The maximum number of names in a certificate, besides the host of its node. With the longest
+/// names, it then still fits into a handshake.
+pub const FURTHER_NAMES_MAX: usize = 100;
+
 /// A host name or an IP address in the certificate of a node.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct HostName(String);

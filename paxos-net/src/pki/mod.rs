@@ -6,9 +6,11 @@ pub mod certs;
 pub(crate) mod chain;
 mod credential_line;
 pub mod credentials;
+pub(crate) mod git_ignore;
 pub(crate) mod host_name;
 pub mod identity;
 mod leaf;
+pub(crate) mod private_file;
 pub(crate) mod revocations;
 #[cfg(feature = "secret")]
 pub(crate) mod secret;

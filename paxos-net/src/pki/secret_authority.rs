@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use p256::ecdsa::signature::Signer as _;
 use p256::pkcs8::EncodePrivateKey;
@@ -71,6 +71,24 @@ impl SecretAuthority {
     /// See [`Authority::issue_for`].
     pub fn issue(&self, identity: &Identity, life: Duration) -> Result<Leaf, CertsError> {
         Ok(self.with_further_trust(self.authority.issue_for(identity, life)?))
+    }
+
+    /// New credentials that expire after `life`. They begin that long ago, so they also work if
+    /// the clock of this host is ahead by as much.
+    ///
+    /// # Errors
+    /// See [`Authority::issue_for`].
+    pub fn brief_credentials(
+        &self,
+        identity: &Identity,
+        life: Duration,
+    ) -> Result<Credentials, CertsError> {
+        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        let begins_s = now.saturating_sub(life).as_secs();
+        let validity = Validity { begins_s, expires_s: (now + life).as_secs() };
+        let key = self.authority.new_key()?;
+        let leaf = self.authority.issue_for_key(identity, validity, &[], &key)?;
+        Ok(Credentials::of_leaf(&self.with_further_trust(leaf))?)
     }
 
     /// New credentials for this process, which are stored nowhere.

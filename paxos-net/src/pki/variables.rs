@@ -12,6 +12,8 @@ use std::str::FromStr;
 use parking_lot::Mutex;
 use thiserror::Error;
 
+use crate::pki::private_file::{PrivateFileError, open_private};
+
 /// Every variable that a program of this workspace reads or sets. The manual describes them in
 /// `docs/reference/configuration.md`.
 pub const VARIABLE_NAMES: &[&str] = &[
@@ -47,6 +49,9 @@ pub const VARIABLE_NAMES: &[&str] = &[
     "PAXOS_SETTINGS",
 ];
 
+/// The variables that give the secret. No child process may inherit them.
+pub const SECRET_VARIABLES: [&str; 2] = ["PAXOS_SECRET", "PAXOS_SECRET_FILE"];
+
 const PREFIX: &str = "PAXOS_";
 
 /// Tests can use any name with this prefix.
@@ -57,6 +62,8 @@ const FILE_BYTES_MAX: u64 = 1 << 20;
 
 /// The content of each file that this process has read, by its path.
 static FILES: Mutex<BTreeMap<String, String>> = Mutex::new(BTreeMap::new());
+
+type OpenFile = fn(&Path) -> Result<File, PrivateFileError>;
 
 /// The source of the variables that begin with `PAXOS_`.
 ///
@@ -187,11 +194,11 @@ impl<'a> Variables<'a> {
 
     /// The content of the file that a variable names.
     pub(crate) fn file(self, name: &str) -> Result<Option<String>, VariableError> {
-        let content = self.text(name).map(|path| content_of(&path)).transpose();
-        content.map_err(|error| VariableError::new(name, error))
+        self.read(name, |path| Ok(File::open(path)?))
     }
 
-    /// Parses a secret from the variable `name`, or from the file that `name_FILE` names.
+    /// Parses a secret from the variable `name`, or from the file that `name_FILE` names. Other
+    /// users must not be able to read that file.
     pub(crate) fn secret<T, E: Display>(
         self,
         name: &str,
@@ -207,12 +214,17 @@ impl<'a> Variables<'a> {
                 return Err(VariableError::new(name, reason));
             }
             Some(text) => (name, text),
-            None => match self.file(&of_file)? {
+            None => match self.read(&of_file, open_private)? {
                 Some(text) => (&*of_file, text),
                 None => return Ok(None),
             },
         };
         parse(&text).map(Some).map_err(|error| VariableError::new(source, error))
+    }
+
+    fn read(self, name: &str, open: OpenFile) -> Result<Option<String>, VariableError> {
+        let content = self.text(name).map(|path| content_of(&path, open)).transpose();
+        content.map_err(|error| VariableError::new(name, error))
     }
 
     fn value(self, name: &str) -> Option<String> {
@@ -274,7 +286,7 @@ fn unknown_name(name: &str) -> VariableError {
 
 /// A pipe gives its content only once, so this process keeps it. It reads a regular file anew, so
 /// that a program that runs for long gets a renewed credential.
-fn content_of(path: &str) -> Result<String, String> {
+fn content_of(path: &str, open: OpenFile) -> Result<String, String> {
     // The lock stays held, or two threads could each read a part of one pipe.
     let mut files = FILES.lock();
     if let Some(content) = files.get(path)
@@ -284,8 +296,11 @@ fn content_of(path: &str) -> Result<String, String> {
     }
     // A user may have written the secret itself in the place of its path.
     let file = if path.starts_with('/') { path } else { "its file" };
-    let text = File::open(path).and_then(|file| io::read_to_string(file.take(FILE_BYTES_MAX + 1)));
-    let text = text.map_err(|error| format!("{file} cannot be read: {error}"))?;
+    let read = |file: File| Ok(io::read_to_string(file.take(FILE_BYTES_MAX + 1))?);
+    let text = open(Path::new(path)).and_then(read).map_err(|error| match error {
+        PrivateFileError::Io(error) => format!("{file} cannot be read: {error}"),
+        exposed => format!("{path}: {exposed}"),
+    })?;
     if text.len() as u64 > FILE_BYTES_MAX {
         return Err(format!("{file} has more than {FILE_BYTES_MAX} bytes"));
     }
@@ -387,7 +402,9 @@ mod tests {
         assert!(read().unwrap_err().to_string().contains(&path));
         Variables::preload([(path.clone(), "old".to_owned())].into());
         assert_eq!(read().unwrap().unwrap(), "old");
-        std::fs::write(&path, "renewed").unwrap();
+        let mut renewed = tempfile::NamedTempFile::new_in(&folder).unwrap();
+        write!(renewed, "renewed").unwrap();
+        renewed.persist(&path).unwrap();
         assert_eq!(read().unwrap().unwrap(), "renewed");
     }
 

@@ -92,7 +92,7 @@ fn a_second_backup_is_refused_and_a_killed_one_can_be_repeated() {
     restore_hits(&backup, &[]).0.assert_error(64, &["is not a backup", "was interrupted"]);
     (1..=3).for_each(|node| cluster.node(node).signal(Signal::CONT));
     cluster.run(&line).assert_ok();
-    assert_eq!(fs::read_dir(&backup).unwrap().count(), 2);
+    assert_eq!(fs::read_dir(&backup).unwrap().count(), 3, "two files and .gitignore");
     assert_eq!(restore_hits(&backup, &[]).1, Some(7));
 
     let verify = ["backup", "--verify", path_text(&backup)];

@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::io::read_to_string;
+use std::os::unix::fs::PermissionsExt;
 
 use paxos_tests::processes::{Cluster, run};
 use serde_json::{Value, json};
@@ -43,6 +44,7 @@ fn a_token_beside_a_comment_works_and_each_line_of_the_log_is_json() {
     let folder = cluster.node_folder(1);
     fs::write(folder.join("settings.toml"), "http_requires_token = true").unwrap();
     fs::write(folder.join("http-token"), "# of May\n0123456789abcdef\n").unwrap();
+    fs::set_permissions(folder.join("http-token"), PermissionsExt::from_mode(0o600)).unwrap();
     let mut node = cluster.serve(1, &["--log", "json"]);
     node.wait_for_line("ready");
     let answer = |token: &str| {

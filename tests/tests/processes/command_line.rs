@@ -32,10 +32,10 @@ fn init_creates_the_files_of_each_host_and_protects_the_keys() {
     };
     assert_eq!(names(&home), "admin ca client cluster.toml node-1 node-2 node-3");
     for holder in ["client", "admin"] {
-        assert_eq!(names(&home.join(holder)), "ca.pem cert.pem key.pem");
+        assert_eq!(names(&home.join(holder)), ".gitignore ca.pem cert.pem key.pem");
     }
     for node in ["node-1", "node-2", "node-3"] {
-        assert_eq!(names(&home.join(node)), "ca.pem cert.pem data key.pem");
+        assert_eq!(names(&home.join(node)), ".gitignore ca.pem cert.pem data key.pem");
         assert!(names(&home.join(node).join("data")).contains("identity.json"));
         assert_eq!(mode(&home.join(node).join("key.pem")), 0o600);
     }

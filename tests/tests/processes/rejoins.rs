@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::fs;
+use std::os::unix::fs::PermissionsExt;
 use std::os::unix::fs::{DirBuilderExt, FileExt};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -198,6 +199,11 @@ fn empty_nodes_wait_for_a_quorum_of_the_others() {
     let settings = "rejoin = true\nhttp_requires_token = true";
     fs::write(cluster.node_folder(2).join(NodeSettings::FILE), settings).unwrap();
     fs::write(cluster.node_folder(2).join("http-token"), "x".repeat(16)).unwrap();
+    fs::set_permissions(
+        cluster.node_folder(2).join("http-token"),
+        PermissionsExt::from_mode(0o600),
+    )
+    .unwrap();
     cluster.incr("hits", 5);
     cluster.kill(2);
     let kept = cluster.folder().join("kept");
@@ -255,7 +261,8 @@ fn damaged_data_is_kept_and_a_former_life_is_refused() {
     cluster.start(3);
     assert_eq!(cluster.get_via("hits", 3), 5);
     for name in fs::read_dir(&former).unwrap().map(|entry| entry.unwrap().file_name()) {
-        let has_data = name != "lock" && !name.to_string_lossy().ends_with(".tmp");
+        let has_data =
+            name != "lock" && name != ".gitignore" && !name.to_string_lossy().ends_with(".tmp");
         assert_eq!(data.join("damaged-1").join(&name).exists(), has_data, "{name:?}");
     }
 

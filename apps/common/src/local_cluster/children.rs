@@ -9,6 +9,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, anyhow, bail};
+use paxos_actors::internal::private_folder;
 use paxos_actors::{CLUSTER_FILE, ClusterFile, NodeSettings};
 use paxos_actors::{InitOptions, Preset, node_folder};
 use paxos_core::{NodeId, StateMachine};
@@ -107,10 +108,8 @@ impl Children {
         preset: Preset,
         settings: Option<&str>,
     ) -> anyhow::Result<Self> {
-        let folder = tempfile::Builder::new()
-            .prefix("paxos-")
-            .tempdir()
-            .context("cannot create a folder")?;
+        let folder =
+            private_folder(&std::env::temp_dir(), "paxos-").context("cannot create a folder")?;
         let mut addresses = free_addresses(layout.voters + layout.read_replicas)?;
         let read_replicas = addresses.split_off(layout.voters);
         let voters = InitOptions::new(folder.path(), addresses);

@@ -7,6 +7,7 @@ use std::{fs, thread};
 
 use futures_util::future::BoxFuture;
 use paxos_core::Slot;
+use paxos_net::internal::{GIT_IGNORE, keep_out_of_git};
 use paxos_net::{Client, ClientConfig};
 use tokio::sync::oneshot;
 
@@ -60,6 +61,7 @@ impl NewBackup {
         file.rewound()?.write_all(&serde_json::to_vec_pretty(manifest)?)?;
         file.sync()?;
         snapshot.sync()?;
+        keep_out_of_git(self.0.folder(), &[&format!("/{STATE}"), &format!("/{MANIFEST}")])?;
         self.0.publish(MANIFEST)
     }
 }
@@ -97,6 +99,7 @@ pub fn check_is_empty(folder: &Path, except: &[&str]) -> Result<(), AdminError> 
         // A new file system has the first of these, and release 0.2.0 may have left the second.
         name == "lost+found"
             || name.ends_with(".unfinished-backup")
+            || name == GIT_IGNORE
             || name.starts_with(Staging::PREFIX)
             || except.contains(&name)
     };

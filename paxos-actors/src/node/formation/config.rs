@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use paxos_core::ClusterId;
 use paxos_net::HostName;
+use paxos_net::internal::FURTHER_NAMES_MAX;
 use paxos_net::pki::{ClusterSecret, VariableError, Variables};
 use paxos_net::wire::PeerList;
 
@@ -32,7 +33,7 @@ pub struct PeerConfig {
     pub restore: Option<PathBuf>,
     /// The last slot or the date for that command. Variable: `PAXOS_RESTORE_UNTIL`.
     pub restore_until: Option<String>,
-    /// Further names by which HTTPS clients call this node. Variable: `PAXOS_NAMES`.
+    /// Up to 100 further names by which HTTPS clients call this node. Variable: `PAXOS_NAMES`.
     pub names: Vec<HostName>,
     /// Settings in TOML: the tables of a cluster file, the keys of
     /// [`NodeSettings`](crate::NodeSettings), and for a founding `lease`, `phase1` and `phase2`.
@@ -93,12 +94,18 @@ impl PeerConfig {
         let folder = variables.text("PAXOS_DIR");
         let folder =
             folder.ok_or_else(|| missing("PAXOS_DIR", "name a folder for this node's data"))?;
+        let names: Vec<HostName> = variables.list("PAXOS_NAMES")?;
+        if names.len() > FURTHER_NAMES_MAX {
+            let count = names.len();
+            let why = format!("it has {count} names: list at most {FURTHER_NAMES_MAX}");
+            return Err(VariableError::new("PAXOS_NAMES", why));
+        }
         Ok(PeerConfig {
             address: variables.text("PAXOS_ADDRESS"),
             cluster: variables.parse("PAXOS_CLUSTER_ID")?,
             restore: variables.text("PAXOS_RESTORE").map(PathBuf::from),
             restore_until: variables.text("PAXOS_RESTORE_UNTIL"),
-            names: variables.list("PAXOS_NAMES")?,
+            names,
             settings: variables.text("PAXOS_SETTINGS").unwrap_or_default(),
             host: HostVariables::read(variables)?,
             ..Self::new(peers, secret, folder)

@@ -7,7 +7,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use paxos_core::ClusterId;
-use paxos_net::internal::SecretAuthority;
+use paxos_net::internal::{KEY_PATTERNS, SecretAuthority, keep_out_of_git};
 
 use super::founding::STAGING;
 use crate::config::cluster_file::ClusterFile;
@@ -115,6 +115,13 @@ impl NodeFolder {
             Directory::create(&self.data).map_err(OpenError::Disk)?;
         }
         Ok(())
+    }
+
+    /// Lets git ignore the generated files. Errors do not count, so that a node can start on a full
+    /// disk.
+    pub(super) fn keep_out_of_git(&self) {
+        let cluster_file = format!("/{CLUSTER_FILE}");
+        keep_out_of_git(&self.path, &[KEY_PATTERNS, &[&cluster_file]].concat()).ok();
     }
 
     /// An unchanged file is not written, so that a node can start on a full disk.

@@ -143,6 +143,7 @@ impl PeerHost {
     /// Writes the cluster file and the certificate of a member. The first one shows after a crash
     /// that the others are the node's own.
     pub(super) fn write_files(&self, config: &NodeConfig) -> Result<(), StartError> {
+        self.folder.keep_out_of_git();
         self.folder.write_cluster_file(&config.cluster)?;
         let identity = Identity::peer(config.cluster.cluster, config.node);
         let written = self.authority.keep_current(&self.folder.path, &identity, &self.names());

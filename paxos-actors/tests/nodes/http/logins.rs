@@ -1,6 +1,7 @@
 //! Tokens in the replicated state. The only valid token is the present sum.
 
 use std::io::{BufRead, BufReader};
+use std::os::unix::fs::PermissionsExt;
 
 use paxos_actors::http::{HttpLogin, LoginResult, Method};
 use paxos_actors::{ClientOf, NodeOf};
@@ -61,6 +62,11 @@ async fn a_stored_token_never_gets_401_after_a_restart() {
 async fn a_failed_login_gets_503_and_spares_operators_and_probes() {
     let cluster = Cluster::init::<Sum>(1);
     std::fs::write(cluster.folder(1).join("http-token"), NODE_TOKEN).unwrap();
+    std::fs::set_permissions(
+        cluster.folder(1).join("http-token"),
+        PermissionsExt::from_mode(0o600),
+    )
+    .unwrap();
     let node = start(&cluster).await;
     let (status, body) = get(&node, "/me", "no-number").await;
     assert!(status == 503 && !body.contains("secret"), "{status} {body}");

@@ -18,6 +18,7 @@ use paxos_actors::internal::{SnapshotDownload, check_is_empty, claim_folder};
 use paxos_actors::log::Staging;
 use paxos_core::{ClusterId, Slot};
 use paxos_net::Client;
+use paxos_net::internal::keep_out_of_git;
 use serde_json::json;
 use tokio::sync::oneshot::error::TryRecvError;
 use tokio::time::sleep;
@@ -355,5 +356,6 @@ fn claim(path: &Path, cluster: ClusterId) -> anyhow::Result<(Staging, BackupFold
         let text = format!("{path} is the backup of another cluster, {other}: name a new folder");
         return Err(Fault::new(Exit::Configuration, text).into());
     }
+    keep_out_of_git(path, &[&format!("/{LABEL}"), "/base-*.snap", "/log-*.open", "/log-*.slots"])?;
     Ok((staging, folder))
 }

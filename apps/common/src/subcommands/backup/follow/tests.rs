@@ -138,7 +138,8 @@ impl BackedUpCluster {
         let disk = Box::new(Directory::new(staging.path()));
         let mut snapshots = Snapshots::open(disk, CLUSTER, 1).unwrap();
         snapshots.save(self.replica.next(), &self.replica.snapshot()).unwrap();
-        staging.path().read_dir().unwrap().next().unwrap().unwrap().path()
+        let mut paths = staging.path().read_dir().unwrap().map(|entry| entry.unwrap().path());
+        paths.find(|path| path.extension().is_some_and(|kind| kind == "snap")).unwrap()
     }
 
     fn add_base(&mut self) -> anyhow::Result<()> {
