@@ -120,7 +120,7 @@ pub enum StartError {
     /// This program would misread the data of the cluster, for this reason.
     #[error("the types of this program do not fit the cluster: {0}")]
     Types(String),
-    /// The service has panicked. The text names the slot, the client and the command.
+    /// The service has panicked. The text names the slot, the client and the variant.
     #[error("{0}")]
     Panicked(String),
     /// The node has a failure detector of the application, and the policy `external` too.

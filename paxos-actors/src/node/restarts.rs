@@ -6,14 +6,12 @@ use std::time::Duration;
 use paxos_core::Slot;
 use serde::{Deserialize, Serialize};
 
+use crate::runtime::service::panics::POISON_TEXTS;
+
 /// The pause before a restart doubles from the first to the second value, while the service fails
 /// in the same slot.
 const PAUSE_MIN: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(5);
-
-/// Parts of the standard library's messages about a lock, a `Once` or a `LazyLock` that an earlier
-/// panic has poisoned.
-const POISON_TEXTS: [&str; 3] = ["PoisonError", "poisoned lock", "has previously been poisoned"];
 
 /// The pause after a failure of the service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

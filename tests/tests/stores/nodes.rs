@@ -253,7 +253,7 @@ async fn an_error_of_a_database_names_its_slot_and_its_command() {
     let (_cluster, node, client) = start(&Arc::default()).await;
     tokio::spawn(async move { incr(&client, BROKEN).await });
     let text = node.failed().await.to_string();
-    let parts = ["in slot ", "command 0 of client/", r#"{"Incr":{"#, BROKEN, "a bad sector"];
-    assert!(parts.iter().all(|part| text.contains(part)), "{text}");
+    let parts = ["in slot ", "command 0 of client/", "(Incr)", "a bad sector"];
+    assert!(parts.iter().all(|part| text.contains(part)) && !text.contains(BROKEN), "{text}");
     node.stop().await;
 }

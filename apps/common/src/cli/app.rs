@@ -102,10 +102,11 @@ fn asks_for_json_log(words: &[OsString]) -> bool {
     }
 }
 
-/// The default hook would block if stderr is a full pipe.
+/// The default hook would block if stderr is a full pipe, and would log the data in a message.
 fn set_panic_hook() {
     panic::set_hook(Box::new(|panic| {
-        stderr::write_error(&escape_error(&format!("{panic}\n{}\n", Backtrace::capture())));
+        let text = paxos_actors::internal::hidden_panic(panic).unwrap_or_else(|| panic.to_string());
+        stderr::write_error(&escape_error(&format!("{text}\n{}\n", Backtrace::capture())));
     }));
     paxos_actors::internal::set_abort_writer(stderr::write_error);
 }

@@ -3,6 +3,7 @@
 use std::fmt;
 
 use paxos_core::encoding::marks;
+use paxos_core::internal::command_variants;
 use paxos_core::service::batch::Commands;
 use paxos_core::service::values::decode_request;
 use paxos_core::{StateMachine, Value};
@@ -34,6 +35,20 @@ impl LoggedCommand {
 
     pub(super) fn at<S: StateMachine>(value: &Value, index: u32) -> Option<Self> {
         Self::all_in::<S>(value).into_iter().find(|command| command.index == index)
+    }
+
+    /// One line that has only the name of the variant, because the fields can have a password.
+    pub(super) fn without_content<S: StateMachine>(&self) -> String {
+        let LoggedCommand { index, client, command, .. } = self;
+        let variant = match command {
+            // With any other type, such as a map, the first text is data too.
+            _ if command_variants::<S>().is_none() => None,
+            Some(serde_json::Value::String(name)) => Some(name),
+            Some(serde_json::Value::Object(fields)) if fields.len() == 1 => fields.keys().next(),
+            _ => None,
+        };
+        let variant = variant.map(|name| format!(" ({name})")).unwrap_or_default();
+        marks::printable(format_args!("command {index} of {client}{variant}"))
     }
 
     fn all_with(

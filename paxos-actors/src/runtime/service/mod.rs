@@ -67,9 +67,8 @@ impl AnyService {
             family: Replica::<Timed<S>>::family,
             command_variants: internal::command_variants::<Timed<S>>,
             check_command: |command, version| {
-                panics::catch(|| Replica::<Timed<S>>::check_command(command, version)).map_err(
-                    |panic| Rejection::Unreadable(format!("the service panicked: {panic}")),
-                )?
+                panics::catch(|| Replica::<Timed<S>>::check_command(command, version))
+                    .map_err(|panic| Rejection::Unreadable(panic.for_caller(None)))?
             },
             from_snapshot: |snapshot, genesis| {
                 Ok(Box::new(Replica::<Timed<S>>::from_snapshot(snapshot, genesis)?))
@@ -321,9 +320,9 @@ impl<S: StateMachine> AnyReplica for Replica<S> {
             Some(watch) => watch.apply(self, slot, value),
             None => Replica::apply(self, slot, value),
         };
-        let applied = panics::catch_in_slot(slot, value, LoggedCommand::all_in::<S>, apply);
+        let applied = panics::catch_in_slot(slot, value, panics::describe::<S>, apply);
         if let Some(database) = Database::of(self).filter(|database| database.has_error()) {
-            let place = panics::place_of_failure(slot, value, LoggedCommand::all_in::<S>);
+            let place = panics::place_of_failure(slot, value, panics::describe::<S>);
             database.locate_error(&place);
         }
         applied.map_err(ApplyError::Panicked)?.map_err(|undecodable| {
@@ -341,9 +340,9 @@ impl<S: StateMachine> AnyReplica for Replica<S> {
 
     fn query_for(&self, identity: &str, now: Time, query: &[u8]) -> Result<Bytes, Rejection> {
         panics::catch(|| Replica::query_for(self, identity, now, query)).unwrap_or_else(|panic| {
-            // The message can quote the state, and the rule itself may have panicked.
+            // The rule itself may have panicked.
             let is_denied = self.denies_query(identity, query);
-            Ok(if is_denied { marks::denial().into() } else { panics::as_answer(&panic) })
+            Ok(if is_denied { marks::denial().into() } else { panic.as_answer(identity) })
         })
     }
 

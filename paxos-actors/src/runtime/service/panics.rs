@@ -1,15 +1,20 @@
 //! Catches the panics of a service, and says what it was running.
+//!
+//! Invariant: a text for the log has no content of a command or a query. That includes the message
+//! of its panic, unless the message is a literal.
 
 use std::any::Any;
 use std::cell::{Cell, RefCell};
 use std::io::{self, Write};
-use std::panic::{self, AssertUnwindSafe};
+use std::panic::{self, AssertUnwindSafe, PanicHookInfo};
 use std::rc::Rc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Once, OnceLock};
 
 use bytes::Bytes;
 use paxos_core::encoding::marks;
-use paxos_core::{Slot, Value};
+use paxos_core::{Slot, StateMachine, Value};
+use paxos_net::is_admin;
 use thiserror::Error;
 
 use crate::database::is_of_disk;
@@ -18,7 +23,16 @@ use crate::shortage;
 use super::current_call::{self, ServiceCall};
 use super::logged_command::LoggedCommand;
 
-type Decoder = fn(&Value) -> Vec<LoggedCommand>;
+/// The type of [`describe`] for some service.
+type Decoder = fn(&Value, u32) -> Option<String>;
+
+/// Parts of the standard library's messages about a lock, a `Once` or a `LazyLock` that an earlier
+/// panic has poisoned.
+pub(crate) const POISON_TEXTS: [&str; 3] =
+    ["PoisonError", "poisoned lock", "has previously been poisoned"];
+
+/// Stands for a message that a text must not have.
+const FOR_ADMINS: &str = "only admins get the message";
 
 /// Gets the cause of the failure of one command.
 pub(super) type CauseReport = Box<dyn FnOnce(&str)>;
@@ -30,9 +44,41 @@ pub type HookReport = Rc<dyn Fn(&'static str, Option<&str>)>;
 #[derive(Debug, Error)]
 #[error("{description}. {advice}")]
 pub struct SlotPanic {
-    /// The message, the slot and the call.
+    /// The slot and the call.
     description: String,
     advice: String,
+}
+
+/// The message of a panic.
+pub(crate) struct PanicMessage {
+    text: String,
+    /// It is part of the program, so it can quote no data.
+    is_literal: bool,
+}
+
+impl PanicMessage {
+    fn of(payload: &(dyn Any + Send)) -> Self {
+        let formatted = payload.downcast_ref::<String>().map(String::as_str);
+        let text = formatted.or(payload.downcast_ref().copied()).unwrap_or("no message");
+        PanicMessage { text: marks::printable(text), is_literal: formatted.is_none() }
+    }
+
+    /// What the sender of a request learns about its panic. The identity is `None` if it is not
+    /// known at that place.
+    pub(super) fn for_caller(&self, identity: Option<&str>) -> String {
+        let is_shown = identity.is_some_and(is_admin) || SHOWS_COMMANDS.load(Ordering::Relaxed);
+        format!("the service panicked: {}", if is_shown { &self.text } else { FOR_ADMINS })
+    }
+
+    /// What the caller of a query gets.
+    pub(crate) fn as_answer(&self, identity: &str) -> Bytes {
+        marks::failure(self.for_caller(Some(identity))).into()
+    }
+
+    /// Outside of a node, the message goes to the operator who has the files.
+    fn may_be_logged(&self) -> bool {
+        self.is_literal || IS_OFFLINE.get() || SHOWS_COMMANDS.load(Ordering::Relaxed)
+    }
 }
 
 thread_local! {
@@ -48,13 +94,31 @@ thread_local! {
     static HOOK_REPORT: RefCell<Option<HookReport>> = const { RefCell::new(None) };
     /// Whether this thread applies a stored log outside of a node.
     static IS_OFFLINE: Cell<bool> = const { Cell::new(false) };
+    /// Whether this thread is within [`catch`].
+    static IS_IN_SERVICE: Cell<bool> = const { Cell::new(false) };
 }
+
+static SHOWS_COMMANDS: AtomicBool = AtomicBool::new(false);
 
 static ABORT_WRITER: OnceLock<fn(&str)> = OnceLock::new();
 
 /// Sets how the last message before an abort reaches stderr. The function must not buffer it.
 pub fn set_abort_writer(write: fn(&str)) {
     ABORT_WRITER.get_or_init(|| write);
+}
+
+/// From now on, the log of this process has the failing commands and all messages. For `dev`.
+pub fn show_commands() {
+    SHOWS_COMMANDS.store(true, Ordering::Relaxed);
+}
+
+/// What a hook for panics must print instead of this one, if its message can quote a request.
+pub fn hidden_panic(panic: &PanicHookInfo<'_>) -> Option<String> {
+    if !IS_IN_SERVICE.get() || PanicMessage::of(panic.payload()).may_be_logged() {
+        return None;
+    }
+    let place = panic.location().map(|place| format!(" at {place}")).unwrap_or_default();
+    Some(format!("panicked{place}"))
 }
 
 #[inline]
@@ -91,17 +155,22 @@ pub(super) fn place_of_failure(slot: Slot, value: &Value, decode: Decoder) -> St
     place(slot, FAILED_CALL.take(), value, decode)
 }
 
-/// What the caller of a query gets after a panic with this message.
-pub(crate) fn as_answer(panic: &str) -> Bytes {
-    marks::failure(format!("the service panicked: {panic}")).into()
+/// The index, the client and the variant of a command of the service `S`.
+pub(super) fn describe<S: StateMachine>(value: &Value, index: u32) -> Option<String> {
+    let command = LoggedCommand::at::<S>(value, index)?;
+    let is_shown = SHOWS_COMMANDS.load(Ordering::Relaxed);
+    Some(if is_shown { command.to_string() } else { command.without_content::<S>() })
 }
 
 /// Runs a call that changes no state. The error is the message of its panic.
-pub(crate) fn catch<T>(call: impl FnOnce() -> T) -> Result<T, String> {
-    panic::catch_unwind(AssertUnwindSafe(call)).map_err(|panic| message(&*panic))
+pub(crate) fn catch<T>(call: impl FnOnce() -> T) -> Result<T, PanicMessage> {
+    let was_in_service = IS_IN_SERVICE.replace(true);
+    let result = panic::catch_unwind(AssertUnwindSafe(call));
+    IS_IN_SERVICE.set(was_in_service);
+    result.map_err(|panic| PanicMessage::of(&*panic))
 }
 
-/// Applies a slot. The error names the slot, the client and the command of a panic. If panics
+/// Applies a slot. The error names the slot, the client and the variant of a panic. If panics
 /// abort the process, that text goes to stderr first.
 pub(super) fn catch_in_slot<T>(
     slot: Slot,
@@ -136,7 +205,7 @@ fn extend_panic_hook() {
     panic::set_hook(Box::new(move |panic| {
         previous(panic);
         if let Ok(Some((slot, value, decode))) = APPLYING.try_with(RefCell::take) {
-            let text = report(slot, &value, decode, &message(panic.payload())).to_string();
+            let text = report(slot, &value, decode, &PanicMessage::of(panic.payload())).to_string();
             match ABORT_WRITER.get() {
                 Some(write) => write(&text),
                 None => drop(writeln!(io::stderr(), "{text}")),
@@ -154,7 +223,8 @@ fn report_hook(call: ServiceCall, cause: Option<&str>) {
     }
 }
 
-fn report(slot: Slot, value: &Value, decode: Decoder, message: &str) -> SlotPanic {
+fn report(slot: Slot, value: &Value, decode: Decoder, panic: &PanicMessage) -> SlotPanic {
+    let message = panic.text.as_str();
     if let Some(report) = REPORT.take() {
         report(message);
     }
@@ -178,32 +248,49 @@ fn report(slot: Slot, value: &Value, decode: Decoder, message: &str) -> SlotPani
         }
     };
     let advice = if shortage::is_quoted_in(message) { shortage::advice() } else { advice.into() };
-    SlotPanic { description: format!("the service panicked ({message}) {place}"), advice }
+    // A hook has no command, and no drop would give its message to an admin.
+    let is_of_hook = matches!(CALL.get(), Some(ServiceCall::Hook(_)));
+    let shown = if is_of_hook || panic.may_be_logged() {
+        message
+    } else {
+        // The supervisor recognises poison by these words.
+        let poison = POISON_TEXTS.into_iter().find(|text| message.contains(text));
+        poison.unwrap_or("the message can quote the command: see `drops show`")
+    };
+    SlotPanic { description: format!("the service panicked ({shown}) {place}"), advice }
 }
 
 fn place(Slot(slot): Slot, call: Option<ServiceCall>, value: &Value, decode: Decoder) -> String {
     let call = call.and_then(|call| match call {
-        ServiceCall::Command(index) => {
-            decode(value).iter().find(|command| command.index == index).map(ToString::to_string)
-        }
+        ServiceCall::Command(index) => decode(value, index),
         ServiceCall::Hook(name) => Some(format!("`{name}`")),
     });
     let call = call.map(|call| format!(", in {call}")).unwrap_or_default();
     format!("in slot {slot}{call}")
 }
 
-fn message(panic: &(dyn Any + Send)) -> String {
-    let text = panic.downcast_ref::<String>().map(String::as_str);
-    marks::printable(text.or(panic.downcast_ref().copied()).unwrap_or("no message"))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    fn logged(payload: &(dyn Any + Send)) -> String {
+        report(Slot(7), &Value::Noop, |_, _| None, &PanicMessage::of(payload)).to_string()
+    }
+
+    #[test]
+    fn the_log_gets_a_formatted_message_only_from_a_hook() {
+        let formatted = "no user hunter2".to_owned();
+        CALL.set(Some(ServiceCall::Command(0)));
+        assert!(logged(&"a bug").contains("(a bug)") && !logged(&formatted).contains("hunter2"));
+        assert!(offline(|| logged(&formatted)).contains("hunter2"));
+        CALL.set(Some(ServiceCall::Hook("on_timer")));
+        assert!(logged(&formatted).contains("hunter2"));
+        CALL.set(None);
+    }
+
     #[test]
     fn only_the_report_of_a_node_advises_a_restart() {
-        let text = || report(Slot(7), &Value::Noop, |_| Vec::new(), "a bug").to_string();
+        let text = || logged(&"a bug");
         assert!(offline(text).contains("in slot 7. The source is unchanged"));
         assert!(text().contains("start the nodes again"));
     }

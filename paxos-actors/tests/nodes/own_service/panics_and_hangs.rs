@@ -18,10 +18,12 @@ async fn a_query_that_panics_is_an_error_for_its_caller_and_is_not_repeated() {
         cluster.run::<Jobs>(node, Command::Add).await;
         let answer = cluster.via(node).query_as::<Jobs>(&Query::FirstStarted, level).await;
         let error = answer.unwrap_err();
-        assert_says(&error, &["panicked", "index out of bounds"]);
+        assert_says(&error, &["panicked: only admins get the message"]);
         assert!(!error.may_be_temporary(), "{error:?}");
         assert_eq!(FIRST_STARTED_CALLS.load(Ordering::Relaxed), node);
     }
+    let answer = cluster.admin.query_as::<Jobs>(&Query::FirstStarted, ReadLevel::Stale).await;
+    assert_says(answer.unwrap_err(), &["panicked", "index out of bounds"]);
     for node in 1..=3 {
         assert_eq!(cluster.read::<Jobs>(node, Query::LastId).await.number(), 3);
     }

@@ -97,6 +97,7 @@ impl DevCommand {
         output: &Output,
     ) -> anyhow::Result<Exit> {
         prepare_process::<S>();
+        paxos_actors::internal::show_commands();
         if self.is_new()? {
             let options = InitOptions { preset, ..InitOptions::new(&self.dir, self.addresses()?) };
             self.add_http(paxos_actors::init::<S>(&options)?)?;

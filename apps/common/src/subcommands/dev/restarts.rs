@@ -14,6 +14,7 @@ use paxos_actors::internal::StoredGate;
 use paxos_actors::log::Directory;
 use paxos_core::NodeId;
 use paxos_core::internal::{CommandPlace, GateOptions};
+use paxos_net::internal::SECRET_VARIABLES;
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::process::{Child, Command};
 use tokio::time::sleep;
@@ -100,6 +101,10 @@ fn child_command() -> io::Result<Command> {
     let mut command = Command::new(env::current_exe()?);
     command.arg0(words.next().unwrap_or_default()).args(words);
     command.arg(format!("--child-of={}", process::id()));
+    // The secret belongs to another cluster.
+    for name in SECRET_VARIABLES {
+        command.env_remove(name);
+    }
     Ok(command)
 }
 

@@ -211,7 +211,7 @@ impl SharedQueries {
             return Ok(Err(Refused::Rejected(rejection)));
         }
         let answer = panics::catch(|| job.state.reader.answer(context, job.query.clone()));
-        let answer = answer.unwrap_or_else(|panic| Ok(Ok(panics::as_answer(&panic))))?;
+        let answer = answer.unwrap_or_else(|panic| Ok(Ok(panic.as_answer(&job.identity))))?;
         Ok(answer.map_err(Refused::Rejected))
     }
 
