@@ -26,6 +26,7 @@ use paxos_app::app::block_on;
 use paxos_app::exit::Exit;
 use paxos_app::output::Output;
 use paxos_core::Time;
+use paxos_net::internal::SECRET_VARIABLES;
 use rustix::process::{Pid, WaitOptions, getpid, wait};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
@@ -120,13 +121,16 @@ impl GuardProcess {
     }
 }
 
-/// A hidden command of this program, in a process group of its own.
+/// A hidden command of this program, in a process group of its own and without the secret.
 ///
 /// # Errors
 /// If the path of this program is unknown.
 pub fn hidden_command(name: &str, control_group: Option<&Path>) -> io::Result<Command> {
     let mut command = Command::new(this_program()?);
     command.arg0("lock").arg(name).process_group(0);
+    for name in SECRET_VARIABLES {
+        command.env_remove(name);
+    }
     if let Some(folder) = control_group {
         command.args([OsStr::new("--control-group"), folder.as_os_str()]);
     }

@@ -31,7 +31,7 @@ pub struct JobSpec {
     /// The program and its arguments.
     pub line: Vec<OsString>,
     /// Variables in addition to those of this process.
-    pub variables: Vec<(&'static str, String)>,
+    pub variables: Vec<(&'static str, OsString)>,
     pub control_group: Option<ControlGroup>,
 }
 

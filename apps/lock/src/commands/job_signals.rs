@@ -56,7 +56,7 @@ pub fn send(process: Pid, number: i32) {
         // Neither rustix nor nix sends a real-time signal without unsafe code. The job reaps this
         // shell with the orphans.
         let line = format!("kill -{number} {}", process.as_raw_nonzero());
-        Command::new("/bin/sh").args(["-c", &line]).stderr(Stdio::null()).spawn().ok();
+        Command::new("/bin/sh").args(["-c", &line]).env_clear().stderr(Stdio::null()).spawn().ok();
     }
 }
 

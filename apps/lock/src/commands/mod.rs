@@ -10,6 +10,7 @@ pub mod demo_clients;
 pub mod fence;
 pub mod guard_process;
 mod job;
+mod job_credential;
 pub mod job_signals;
 pub mod list;
 pub mod once;

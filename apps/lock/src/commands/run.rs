@@ -16,6 +16,7 @@ use paxos_app::exit::{Exit, Fault};
 use paxos_app::options::Common;
 use paxos_app::output::{Output, OutputFormat};
 use paxos_app::stderr;
+use paxos_net::Client;
 use paxos_net::pki::Variables;
 use rustix::process::{Signal, geteuid};
 use signal_hook::low_level::emulate_default_handler;
@@ -25,6 +26,7 @@ use tokio::time::timeout;
 use crate::commands::acquire_options::LockOptions;
 use crate::commands::control_group::ControlGroup;
 use crate::commands::job::JobSpec;
+use crate::commands::job_credential::{CredentialFile, JobIssuer};
 use crate::commands::job_signals::{catch_signals, exit_code};
 use crate::commands::period_options::{PeriodOptions, report_skip};
 use crate::commands::program;
@@ -44,6 +46,9 @@ Examples:
 /// Run a command while holding a lock, and exit with the command's exit code
 ///
 /// The command gets PAXOS_LOCK_TOKEN, PAXOS_LOCK_NAME and PAXOS_LOCK_SESSION in its environment.
+/// It gets neither PAXOS_SECRET nor its file. In their place, it gets the credential of a client in
+/// PAXOS_CREDENTIAL_FILE, so that it can call `lock` too.
+///
 /// The job is the command with all processes that it starts, also in other process groups and
 /// sessions. Processes that still run one second after the command has ended get SIGTERM, and
 /// SIGKILL after the grace period, unless -o is given. The lock is released when they have ended.
@@ -58,8 +63,8 @@ Examples:
 /// resource must store the highest token that it has seen, and reject lower ones.
 ///
 /// SIGTERM is forwarded to the whole job, and SIGINT, SIGHUP and SIGQUIT to the process group of
-/// the command. Other signals, such as SIGUSR1, reach only the command. Other clients can see the
-/// command line in `lock show` and `lock queue`.
+/// the command. Other signals, such as SIGUSR1, reach only the command. Other clients see the name
+/// of the program in `lock show` and `lock queue`, but not its arguments.
 ///
 /// A command of another user, such as sudo, can be stopped by root, and in services of `systemd
 /// --user`, where `lock run` creates a control group. Elsewhere, run `lock run` itself as that
@@ -106,6 +111,10 @@ pub struct RunOptions {
     /// Let processes continue that the command leaves running when it ends
     #[arg(short = 'o', long = "close")]
     leave_processes: bool,
+
+    /// What other clients see in `lock show` and `lock queue` [default: the name of the program]
+    #[arg(long, value_name = "TEXT")]
+    description: Option<String>,
 
     /// Output format: text, or JSON with one object per line; -o has the meaning of flock(1) here
     #[arg(id = "form", long = "output", value_enum, value_name = "text|json")]
@@ -165,12 +174,35 @@ impl RunOptions {
                 program.display()
             ));
         }
-        let command: Vec<_> = command.iter().map(|word| word.display().to_string()).collect();
-        let locks = LockClient::new(self.common.client()?).with_command(&command.join(" "));
-        let exit = self.run_with(&locks, options, control_group, signals, output).await;
+        // Arguments can have passwords, which every client, the log and each backup would get.
+        let program = command[0].display().to_string();
+        let issuer = JobIssuer::from_env();
+        let locks = LockClient::new(self.client(issuer.as_ref(), options)?)
+            .with_command(self.description.as_ref().unwrap_or(&program));
+        let exit = self.run_with(&locks, options, control_group, issuer, signals, output).await;
         // A node would count the connection until its idle timeout.
         locks.client().close().await;
         exit
+    }
+
+    /// With the secret, the client has the identity of the job. Only `--steal` needs an admin.
+    fn client(
+        &self,
+        issuer: Option<&JobIssuer>,
+        options: AcquireOptions,
+    ) -> anyhow::Result<Client> {
+        match issuer {
+            Some(issuer) if options.wait != Wait::Steal => {
+                let mut config = self.common.client_config()?;
+                // `--identity` and `--cluster` can name a certificate in a folder.
+                if config.credentials.are_stored() {
+                    return self.common.client();
+                }
+                config.credentials = issuer.own_credentials()?;
+                Ok(self.common.client_of(config)?)
+            }
+            _ => self.common.client(),
+        }
     }
 
     async fn run_with(
@@ -178,6 +210,7 @@ impl RunOptions {
         locks: &LockClient,
         options: AcquireOptions,
         control_group: Option<ControlGroup>,
+        issuer: Option<JobIssuer>,
         mut signals: Receiver<Signal>,
         output: &Output,
     ) -> anyhow::Result<ExitCode> {
@@ -193,11 +226,18 @@ impl RunOptions {
             grace: options.times.grace,
             leaves_processes: self.leave_processes,
         };
-        let spec = self.job(&guard, control_group);
+        // Most jobs never call `lock`, so they also run where no file can be written.
+        let credential = issuer.map(JobIssuer::into_file).transpose().unwrap_or_else(|error| {
+            output.message(format_args!("warning: the job gets no credential: {error}"));
+            None
+        });
+        let spec = self.job(&guard, control_group, credential.as_ref());
         let end = match Supervision::start(&guard, spec, treatment, output).await {
             Ok(supervision) => supervision.run(&mut signals).await,
             Err(error) => Err(error),
         };
+        // The next step can end this process by a signal.
+        drop(credential);
         let exit = self.finish(guard, end, options.period, locks, output).await;
         if output.verbose > 0 {
             output.message(format_args!("{name} was held with token {token}"));
@@ -321,15 +361,21 @@ impl RunOptions {
     }
 
     /// The command with its environment.
-    fn job(&self, guard: &Guard, control_group: Option<ControlGroup>) -> JobSpec {
+    fn job(
+        &self,
+        guard: &Guard,
+        control_group: Option<ControlGroup>,
+        credential: Option<&CredentialFile>,
+    ) -> JobSpec {
         let held = Variables::ENVIRONMENT.text(HELD).unwrap_or_default();
         let held = format!("{held} {}/{}", guard.session(), self.lock.name);
-        let variables = vec![
-            (HELD, held.trim_start().to_owned()),
-            ("PAXOS_LOCK_NAME", self.lock.name.clone()),
-            ("PAXOS_LOCK_TOKEN", guard.token().to_string()),
-            ("PAXOS_LOCK_SESSION", guard.session().to_string()),
+        let mut variables = vec![
+            (HELD, held.trim_start().into()),
+            ("PAXOS_LOCK_NAME", self.lock.name.clone().into()),
+            ("PAXOS_LOCK_TOKEN", guard.token().to_string().into()),
+            ("PAXOS_LOCK_SESSION", guard.session().to_string().into()),
         ];
+        variables.extend(credential.map(|file| ("PAXOS_CREDENTIAL_FILE", file.path().into())));
         JobSpec { line: self.command_line(), variables, control_group }
     }
 

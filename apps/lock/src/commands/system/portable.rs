@@ -47,6 +47,9 @@ fn list() -> io::Result<Vec<ProcessInfo>> {
     let mut ps = Command::new("ps");
     // With `comm`, macOS would give a path, or a name in parentheses if the process has just ended.
     let columns = ["pid=", "ppid=", "pgid=", "stat=", "ucomm="];
+    for name in paxos_net::internal::SECRET_VARIABLES {
+        ps.env_remove(name);
+    }
     ps.arg("-A").args(columns.map(|column| ["-o", column]).concat());
     // In a group of its own, Ctrl-Z does not stop it while this process waits for it.
     let ps = ps.process_group(0).stdin(Stdio::null()).stdout(Stdio::piped()).spawn()?;
