@@ -107,7 +107,9 @@ fn a_revoked_certificate_loses_its_connections() {
     let trusted = cluster.node_folder(3).join("ca.pem");
     let old = fs::read(&trusted).unwrap();
     cluster.run(&["certs", "revoke", "not hex"]).assert_error(64, &["hexadecimal"]);
-    cluster.run(&["certs", "revoke", "abcd"]).assert_error(0, &["no folder here contains"]);
+    cluster.run(&["certs", "revoke", "abcd"]).assert_error(64, &["would revoke nothing"]);
+    let unknown = "abcd".repeat(8);
+    cluster.run(&["certs", "revoke", &unknown]).assert_error(0, &["no folder here contains"]);
     cluster.run(&["certs", "revoke", &serial(&cluster, "copy")]).assert_ok();
     cluster.run(&["certs", "renew", "eve"]).assert_error(78, &["the certificate was revoked"]);
     cluster.run(&["certs", "renew", "--all"]).assert_ok();

@@ -100,7 +100,7 @@ fn members_with_separate_roles_can_be_added_changed_and_removed() {
 }
 
 #[test]
-fn init_rejects_clusters_without_a_leader_and_warns_if_logs_are_never_trimmed() {
+fn init_rejects_clusters_without_a_leader_or_whose_logs_are_never_trimmed() {
     let folder = tempfile::tempdir().unwrap();
     let init = |name: &str, line: &[&str]| {
         let dir = folder.path().join(name);
@@ -109,11 +109,11 @@ fn init_rejects_clusters_without_a_leader_and_warns_if_logs_are_never_trimmed() 
     let witnesses = ["--witnesses", "h1:1,h2:1,h3:1"];
     init("a", &witnesses).assert_error(64, &["none of these nodes can lead"]);
     init("b", &["--learners", "h1:1"]).assert_failed(64);
-    init("c", &[&witnesses[..], &["--learners", "h3:1"]].concat())
+    init("c", &[&witnesses[..], &["--learners", "h3:1,h4:1"]].concat())
         .assert_error(64, &["two nodes have the address h3:1"]);
     let few = init("d", &[&witnesses[..], &["--learners", "h4:1"]].concat());
-    few.assert_ok();
-    assert!(few.stderr.contains("store the state is 1, but must be at least 2"), "{few:?}");
+    few.assert_error(64, &["store the state is 1, but must be at least 2"]);
+    assert!(!folder.path().join("d").exists());
     let enough = init("e", &[&witnesses[..], &["--learners", "h4:1,h5:1"]].concat());
     assert_eq!((enough.code, enough.stderr.as_str()), (Some(0), ""));
 }

@@ -358,6 +358,9 @@ impl CertsCommand {
 
 /// Revokes these certificates, and all others with the same keys.
 fn revoke(beside: &Path, revoked: &[Serial], output: &Output) -> anyhow::Result<()> {
+    for serial in revoked {
+        serial.check_revocable(false).map_err(usage)?;
+    }
     let mut authority = load_authority(beside)?;
     let mut known = BTreeMap::new();
     for folder in folders(beside)? {

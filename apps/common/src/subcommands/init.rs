@@ -9,7 +9,7 @@ use paxos_actors::{InitOptions, Preset};
 use paxos_core::{Membership, StateMachine};
 use serde::Serialize;
 
-use crate::cli::exit::Exit;
+use crate::cli::exit::{Exit, Fault};
 use crate::cli::output::Output;
 use crate::subcommands::founding::{self, FoundingOptions};
 use crate::subcommands::lease::{failover_warning, parse_lease};
@@ -125,15 +125,13 @@ impl InitCommand {
             read_replicas: self.read_replicas.clone(),
             ..InitOptions::new(dir, self.nodes.clone())
         };
-        let (cluster, membership) =
-            paxos_actors::init_with::<S>(&options, &self.quorums.extended()?)?;
+        let extended = self.quorums.extended()?;
+        require_replicas(&extended.apply(options.membership()?)?)?;
+        let (cluster, membership) = paxos_actors::init_with::<S>(&options, &extended)?;
         let created = CreatedFiles::of(dir, &cluster);
         output.result(created.text(), &created)?;
         for line in tolerance(&membership.quorums) {
             output.message(line);
-        }
-        if let Some(warning) = replica_warning(&membership) {
-            output.message(warning);
         }
         if let Some(warning) = LeaseOption::warning(&options.preset) {
             output.message(warning);
@@ -142,17 +140,17 @@ impl InitCommand {
     }
 }
 
-/// A warning if a cluster with witnesses has too few nodes that store the state.
-fn replica_warning(membership: &Membership) -> Option<String> {
-    let needed = membership.replicas_needed()?;
+/// Fails if a cluster with witnesses has too few nodes that store the state.
+fn require_replicas(membership: &Membership) -> Result<(), Fault> {
+    let Some(needed) = membership.replicas_needed() else { return Ok(()) };
     if membership.can_have_enough_snapshots() {
-        return None;
+        return Ok(());
     }
     let count = membership.replicas().count();
-    Some(format!(
-        "warning: the number of nodes that store the state is {count}, but must be at least \
-         {needed}: with fewer, witnesses never trim their logs, and no member removal completes"
-    ))
+    Err(Fault::usage(format!(
+        "the number of nodes that store the state is {count}, but must be at least {needed}: add \
+         learners. With fewer, witnesses never trim their logs, and no member removal completes"
+    )))
 }
 
 impl CreatedFiles {
