@@ -58,6 +58,7 @@ mod restart_loop;
 mod restore_sources;
 mod restores;
 mod roles;
+mod secrets;
 mod service_versions;
 mod services;
 mod several_clusters;
