@@ -1,17 +1,17 @@
-"""The blocking client. It runs an `AsyncClient` on a thread of its own, which also renews locks."""
+"""The blocking client. It runs an `AsyncClient` on another thread, which also renews locks."""
 
 import asyncio
-import os
 import threading
-from collections.abc import AsyncGenerator, Callable, Coroutine, Generator, Iterator, Sequence
+from collections.abc import Callable, Generator, Iterator, Sequence
 from concurrent.futures import Future
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any, Self, TypeVar
 
 from .client import AsyncClient
-from .errors import LockLost
+from .jobs import Job
 from .lock import HeldLock, LockSession
+from .streams import Stream
 from .values import Event, Lagged, Message, Read, ReadLevel
 
 T = TypeVar("T")
@@ -28,23 +28,16 @@ class Client:
         token: str | None = None,
         ca: str | Path | None = None,
         timeout: float = 10.0,
+        allow_plain_token: bool = False,
     ) -> None:
-        self._inner = AsyncClient(urls, credential, token=token, ca=ca, timeout=timeout)
-        self._process = os.getpid()
-        self._closing = asyncio.Event()
-        self._is_open = True
-        self._entry = threading.RLock()
-        """No call may reach the loop after the request to close: it might never end."""
-        started: Future[asyncio.AbstractEventLoop] = Future()
-
-        async def serve() -> None:
-            started.set_result(asyncio.get_running_loop())
-            async with self._inner:
-                await self._closing.wait()
-
-        self._thread = threading.Thread(target=asyncio.run, args=[serve()], daemon=True)
-        self._thread.start()
-        self._loop = started.result()
+        self._inner = AsyncClient(
+            urls,
+            credential,
+            token=token,
+            ca=ca,
+            timeout=timeout,
+            allow_plain_token=allow_plain_token,
+        )
 
     def __enter__(self) -> Self:
         return self
@@ -53,31 +46,26 @@ class Client:
         self.close()
 
     def close(self) -> None:
-        """Cancels the calls and watches of other threads."""
-        if self._thread.is_alive():
-            with self._entry:
-                if self._is_open:
-                    self._is_open = False
-                    self._loop.call_soon_threadsafe(self._closing.set)
-            self._thread.join()
+        """Also ends the calls and watches of other threads."""
+        Job(self._inner.close()).result()
 
     def command(self, command: Any, *, key: str | None = None, timeout: float | None = None) -> Any:
-        return self._run(self._inner.command(command, key=key, timeout=timeout))
+        return Job(self._inner.command(command, key=key, timeout=timeout)).result()
 
     def query(
         self, query: Any, level: ReadLevel = "linearizable", *, timeout: float | None = None
     ) -> Any:
-        return self._run(self._inner.query(query, level, timeout=timeout))
+        return Job(self._inner.query(query, level, timeout=timeout)).result()
 
     def read(
         self, query: Any, level: ReadLevel = "linearizable", *, timeout: float | None = None
     ) -> Read[Any]:
-        return self._run(self._inner.read(query, level, timeout=timeout))
+        return Job(self._inner.read(query, level, timeout=timeout)).result()
 
     def watch(
         self, topic: str | None = None, *, prefix: str | None = None, after: int | None = None
     ) -> Generator[Event | Lagged, None, None]:
-        return self._iterate(self._inner.watch(topic, prefix=prefix, after=after))
+        return iterate(self._inner._events(topic, prefix, after))
 
     def counter(self, name: str) -> "Counter":
         return Counter(self, name)
@@ -102,86 +90,84 @@ class Client:
         raises `LockLost`.
         """
         session = LockSession(self._inner._nodes, name, ttl, shared, self._inner.timeout)
-        holding = session.hold(wait, threading.Thread(target=on_loss, daemon=True).start)
-        held = self._run(holding.__aenter__())
+        granted: Future[HeldLock] = Future()
+
+        async def hold() -> None:
+            try:
+                report = threading.Thread(target=on_loss, daemon=True).start
+                async with session.hold(wait, report) as held:
+                    granted.set_result(held)
+                    await asyncio.Future()
+            except Exception as error:
+                granted.set_exception(error)
+
+        holding = Job(hold())
         try:
+            held = granted.result()
             yield held
             held.check()
         finally:
-            # After `close`, the session expires by itself.
-            with suppress(LockLost, RuntimeError):
-                self._run(holding.__aexit__(None, None, None))
-
-    def _run(self, call: Coroutine[Any, Any, T]) -> T:
-        future = self._submit(call)
-        try:
-            return future.result()
-        finally:
-            # For example after Ctrl-C.
-            future.cancel()
-
-    def _submit(self, call: Coroutine[Any, Any, T]) -> Future[T]:
-        if os.getpid() == self._process:
-            with self._entry:
-                if self._is_open:
-                    return asyncio.run_coroutine_threadsafe(call, self._loop)
-        call.close()
-        raise RuntimeError("the client is closed, or belongs to the process before a fork")
-
-    def _iterate(self, items: AsyncGenerator[T, None]) -> Generator[T, None, None]:
-        async def next_item() -> T:
-            return await anext(items)
-
-        async def end() -> None:
-            # A cancelled step ends the generator itself.
-            with suppress(RuntimeError):
-                await items.aclose()
-
-        try:
-            while True:
-                yield self._run(next_item())
-        finally:
-            with suppress(RuntimeError):
-                self._submit(end())
+            holding.cancel()
 
 
 class Counter:
     """A counter. `AsyncCounter` describes the methods."""
 
     def __init__(self, client: Client, name: str) -> None:
-        self._client = client
         self._inner = client._inner.counter(name)
 
     def incr(self, by: int = 1, *, key: str | None = None) -> int:
-        return self._client._run(self._inner.incr(by, key=key))
+        return Job(self._inner.incr(by, key=key)).result()
 
     def set(self, value: int, *, if_value: int | None = None, key: str | None = None) -> int:
-        return self._client._run(self._inner.set(value, if_value=if_value, key=key))
+        return Job(self._inner.set(value, if_value=if_value, key=key)).result()
 
     def delete(self, *, key: str | None = None) -> None:
-        self._client._run(self._inner.delete(key=key))
+        Job(self._inner.delete(key=key)).result()
 
     def get(self, level: ReadLevel = "linearizable") -> int:
-        return self._client._run(self._inner.get(level))
+        return Job(self._inner.get(level)).result()
 
     def read(self, level: ReadLevel = "linearizable") -> Read[int]:
-        return self._client._run(self._inner.read(level))
+        return Job(self._inner.read(level)).result()
 
 
 class Chat:
     """A room of the chat. `AsyncChat` describes the methods."""
 
     def __init__(self, client: Client, room: str) -> None:
-        self._client = client
         self._inner = client._inner.chat(room)
 
     def say(self, text: str, *, name: str | None = None, key: str | None = None) -> int:
-        return self._client._run(self._inner.say(text, name=name, key=key))
+        return Job(self._inner.say(text, name=name, key=key)).result()
 
     def history(
         self, *, before: int | None = None, after: int | None = None, limit: int | None = None
     ) -> list[Message]:
-        return self._client._run(self._inner.history(before=before, after=after, limit=limit))
+        return Job(self._inner.history(before=before, after=after, limit=limit)).result()
 
     def follow(self, *, after: int | None = None) -> Generator[Message | Lagged, None, None]:
-        return self._client._iterate(self._inner.follow(after=after))
+        return iterate(self._inner._messages(after))
+
+
+def iterate(stream: Stream[T]) -> Generator[T | Lagged, None, None]:
+    batches = stream.batches()
+
+    async def next_batch() -> list[T | Lagged]:
+        return await anext(batches)
+
+    async def end() -> None:
+        # A step that is still being cancelled ends the generator itself.
+        with suppress(RuntimeError):
+            await batches.aclose()
+
+    step = Job(next_batch())
+    try:
+        while True:
+            yield from step.result()
+            if not step.is_served():
+                raise RuntimeError("the watch belongs to the process before a fork")
+            step = Job(next_batch())
+    finally:
+        if step.is_served():
+            Job(end())

@@ -3,26 +3,29 @@
 import asyncio
 import base64
 import json
+import os
 import re
-import uuid
+import time
 from collections.abc import AsyncGenerator, AsyncIterator, Mapping, Sequence
 from contextlib import aclosing, asynccontextmanager
+from dataclasses import replace
 from pathlib import Path
 from typing import Any, Self
 
-import httpx
-
-from .calls import Nodes, Request, segment
+from .calls import Call, Request
 from .credentials import tls_context
+from .errors import OutcomeUnknown
 from .lock import HeldLock, LockSession
-from .streams import follow
+from .nodes import Nodes, segment, with_parameters
+from .streams import Stream
 from .values import Event, Lagged, Message, Read, ReadLevel
 
-CONNECTIONS_MAX = 1000
-"""Further calls wait for a connection, within their timeout."""
-
-IDLE_SECONDS = 2.0
-"""A node closes an idle connection later than this, so no request meets that close."""
+KEY = re.compile(r"[!-~]([ -~]{0,238}[!-~])?")
+PLAIN_JSON = json.JSONEncoder(allow_nan=False)
+SORTED_JSON = json.JSONEncoder(
+    allow_nan=False, ensure_ascii=False, separators=(",", ":"), sort_keys=True
+)
+NUMBER_AS_NAME = re.compile(r'[{,]"-?[0-9]')
 
 
 class AsyncClient:
@@ -36,30 +39,19 @@ class AsyncClient:
         token: str | None = None,
         ca: str | Path | None = None,
         timeout: float = 10.0,
+        allow_plain_token: bool = False,
     ) -> None:
         """
         Args:
             urls: The nodes, such as `https://h1:8400`. One text can have several, with commas.
             credential: The value of `PAXOS_CREDENTIAL`, or a folder with the `.pem` files.
             token: A bearer token, instead of a credential.
-            ca: A file with further authorities to trust.
+            ca: A file with the authorities to trust, beside those of the credential. The
+                authorities of the system apply only if you give neither.
             timeout: The seconds for one call, with all its attempts.
+            allow_plain_token: Whether the token may go to another host over `http://`.
         """
-        urls = urls.replace(",", " ").split() if isinstance(urls, str) else list(urls)
-        # Errors name the addresses and invalid headers, so neither may get far with a password.
-        if not urls or not all(re.fullmatch(r"https?://[^@\s]+", url) for url in urls):
-            raise ValueError("give each node as an address like https://h1:8400, without a user")
-        token = token and token.strip()
-        if token and not re.fullmatch(r"[ -~]+", token):
-            raise ValueError("the token must be one line of ASCII")
-        http = httpx.AsyncClient(
-            verify=tls_context(credential, ca),
-            headers={"Authorization": f"Bearer {token}"} if token else {},
-            limits=httpx.Limits(max_connections=CONNECTIONS_MAX, keepalive_expiry=IDLE_SECONDS),
-            # A proxy of the environment would hide which node has failed.
-            trust_env=False,
-        )
-        self._nodes = Nodes(list(dict.fromkeys(urls)), http)
+        self._nodes = Nodes(urls, tls_context(credential, ca), token, allow_plain_token)
         self.timeout = timeout
 
     async def __aenter__(self) -> Self:
@@ -69,7 +61,8 @@ class AsyncClient:
         await self.close()
 
     async def close(self) -> None:
-        await self._nodes.http.aclose()
+        """Ends all connections, calls and watches, and leaves the queues of locks."""
+        await self._nodes.close()
 
     async def command(
         self, command: Any, *, key: str | None = None, timeout: float | None = None
@@ -78,7 +71,7 @@ class AsyncClient:
 
         Raises `NoEffect` or `OutcomeUnknown`. Give `key` only to repeat an earlier call.
         """
-        return (await self._change("POST", "/v1/command", command, key, timeout))["reply"]
+        return await self._change("POST", "/v1/command", "reply", command, key, timeout)
 
     async def query(
         self, query: Any, level: ReadLevel = "linearizable", *, timeout: float | None = None
@@ -90,7 +83,8 @@ class AsyncClient:
         self, query: Any, level: ReadLevel = "linearizable", *, timeout: float | None = None
     ) -> Read[Any]:
         """Like `query`, with the slot of the state that has answered."""
-        request = Request("POST", "/v1/query", {"read": level}, encode(query), is_query=True)
+        path = with_parameters("/v1/query", {"read": level})
+        request = Request("POST", path, "answer", PLAIN_JSON.encode(query).encode(), is_query=True)
         body = await self._call(request, timeout)
         return Read(body["answer"], body["slot"], body.get("behind_ms"))
 
@@ -101,16 +95,10 @@ class AsyncClient:
 
         It begins after the slot `after`, or else at some moment after the first iteration.
         """
-        params = present({"topic": topic, "prefix": prefix, "after": after})
-        async with aclosing(follow(self._nodes, "/v1/events", params)) as events:
-            async for body in events:
-                if isinstance(body, Lagged):
-                    yield body
-                elif body.get("lagged"):
-                    yield Lagged("the node does not have some events")
-                else:
-                    event = base64.b64decode(body["bytes"]) if "bytes" in body else body["event"]
-                    yield Event(body["topic"], body["slot"], event)
+        async with aclosing(self._events(topic, prefix, after).batches()) as batches:
+            async for batch in batches:
+                for event in batch:
+                    yield event
 
     def counter(self, name: str) -> "AsyncCounter":
         """One counter of the service `counter`."""
@@ -141,17 +129,35 @@ class AsyncClient:
                 if not block.expired():
                     raise
 
+    def _events(
+        self, topic: str | None, prefix: str | None, after: int | None
+    ) -> Stream[Event | Lagged]:
+        path = with_parameters("/v1/events", {"topic": topic, "prefix": prefix, "after": after})
+        return Stream(self._nodes, path, event_of)
+
     async def _change(
-        self, method: str, path: str, body: Any, key: str | None, timeout: float | None
+        self, method: str, path: str, field: str, body: Any, key: str | None, timeout: float | None
     ) -> Any:
-        chosen = str(uuid.uuid4()) if key is None else key
-        if not re.fullmatch(r"[!-~]([ -~]{0,238}[!-~])?", chosen):
+        """Returns one field of the answer."""
+        if key is not None and not KEY.fullmatch(key):
             raise ValueError("a key must be 1 to 240 characters of ASCII, without outer spaces")
-        request = Request(method, path, body=encode(body), key=chosen, is_key_new=key is None)
-        return await self._call(request, timeout)
+        timeout = self.timeout if timeout is None else timeout
+        deadline = time.monotonic() + timeout
+        plain = None if key is None else PLAIN_JSON.encode(body).encode()
+        chosen = key or os.urandom(16).hex()
+        request = Request(method, path, field, sorted_form(body), chosen, is_key_new=key is None)
+        call = Call(self._nodes, request)
+        try:
+            return (await call.run(timeout))[field]
+        except OutcomeUnknown:
+            if not (call.is_key_reused and plain):
+                raise
+        # The key may be from a client of release 0.5.0, which has sent the plain form.
+        request = replace(request, body=plain)
+        return (await self._call(request, deadline - time.monotonic()))[field]
 
     async def _call(self, request: Request, timeout: float | None = None) -> Any:
-        return await self._nodes.call(request, self.timeout if timeout is None else timeout)
+        return await Call(self._nodes, request).run(self.timeout if timeout is None else timeout)
 
 
 class AsyncCounter:
@@ -176,12 +182,13 @@ class AsyncCounter:
         return (await self.read(level)).answer
 
     async def read(self, level: ReadLevel = "linearizable") -> Read[int]:
-        body = await self._client._call(Request("GET", self._path, {"read": level}, is_query=True))
+        path = with_parameters(self._path, {"read": level})
+        body = await self._client._call(Request("GET", path, "value", is_query=True))
         return Read(body["value"], body["slot"], body.get("behind_ms"))
 
     async def _change(self, method: str, suffix: str, body: Any, key: str | None) -> int:
-        answer = await self._client._change(method, self._path + suffix, body, key, None)
-        return int(answer["value"])
+        path = self._path + suffix
+        return int(await self._client._change(method, path, "value", body, key, None))
 
 
 class AsyncChat:
@@ -194,35 +201,56 @@ class AsyncChat:
     async def say(self, text: str, *, name: str | None = None, key: str | None = None) -> int:
         """Returns the number of the message. `name` is the author, for a client without one."""
         body = present({"text": text, "name": name})
-        return int((await self._client._change("POST", self._path, body, key, None))["seq"])
+        return int(await self._client._change("POST", self._path, "seq", body, key, None))
 
     async def history(
         self, *, before: int | None = None, after: int | None = None, limit: int | None = None
     ) -> list[Message]:
         """One page of messages, by default the newest 50."""
-        params = present({"before": before, "after": after, "limit": limit})
-        page = await self._client._call(Request("GET", self._path, params, is_query=True))
+        path = with_parameters(self._path, {"before": before, "after": after, "limit": limit})
+        page = await self._client._call(Request("GET", path, "messages", is_query=True))
         return [message_of(body) for body in page["messages"]]
 
     async def follow(self, *, after: int | None = None) -> AsyncGenerator[Message | Lagged, None]:
         """Yields each message after the one with this number, or else each new one."""
-        params = present({"follow": "true", "after": after})
-        async with aclosing(follow(self._client._nodes, self._path, params)) as events:
-            async for body in events:
-                if isinstance(body, Lagged):
-                    yield body
-                elif gone := body.get("gone"):
-                    yield Lagged(f"the messages {gone['first']} to {gone['last']} are deleted")
-                else:
-                    yield message_of(body)
+        async with aclosing(self._messages(after).batches()) as batches:
+            async for batch in batches:
+                for message in batch:
+                    yield message
+
+    def _messages(self, after: int | None) -> Stream[Message | Lagged]:
+        path = with_parameters(self._path, {"follow": "true", "after": after})
+        return Stream(self._client._nodes, path, message_or_gap_of)
 
 
-def encode(value: Any) -> bytes:
-    return json.dumps(value, allow_nan=False).encode()
+def sorted_form(value: Any) -> bytes:
+    """A node recognises a repeat by its bytes, so equal values must have equal ones. The
+    TypeScript client writes the same."""
+    try:
+        text = SORTED_JSON.encode(value)
+    except TypeError:
+        text = None
+    if text is None or NUMBER_AS_NAME.search(text):
+        # Names such as the number 10 must be sorted as the strings that they become.
+        text = SORTED_JSON.encode(json.loads(PLAIN_JSON.encode(value)))
+    return text.encode(errors="backslashreplace")
 
 
 def present(fields: Mapping[str, str | int | None]) -> dict[str, str | int]:
     return {name: value for name, value in fields.items() if value is not None}
+
+
+def event_of(body: Any) -> Event | Lagged:
+    if body.get("lagged"):
+        return Lagged("the node does not have some events")
+    event = base64.b64decode(body["bytes"]) if "bytes" in body else body["event"]
+    return Event(body["topic"], body["slot"], event)
+
+
+def message_or_gap_of(body: Any) -> Message | Lagged:
+    if gone := body.get("gone"):
+        return Lagged(f"the messages {gone['first']} to {gone['last']} are deleted")
+    return message_of(body)
 
 
 def message_of(body: Any) -> Message:

@@ -48,4 +48,4 @@ class LockBusy(NoEffect):
 
 
 class LockLost(PaxosError):
-    """The lock was not renewed in time, or was released by an administrator."""
+    """The lock was not renewed in time, or it was released."""

@@ -10,9 +10,10 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import aclosing, asynccontextmanager, suppress
 from typing import Any
 
-from .calls import PATIENCE, Nodes, Request, segment
+from .calls import PATIENCE, Call, Request
 from .errors import LockBusy, LockLost, OutcomeUnknown, PaxosError, Rejected, Unavailable
-from .streams import follow
+from .nodes import Nodes, segment
+from .streams import Stream
 
 RENEW_AFTER = 0.2
 """The part of the ttl between two renewals."""
@@ -27,6 +28,9 @@ TTL_MIN = 0.5
 ANSWER_TIME = 3.0
 """The seconds that a request gets even at the end of a wait."""
 
+CLOCK_INTERVAL = 0.5
+"""The seconds between two looks at the clocks. Timers stand still while the host is suspended."""
+
 
 class Moment:
     """The monotonic clock can stand still while the host is suspended, so both clocks count."""
@@ -40,7 +44,7 @@ class Moment:
 
 
 class HeldLock:
-    """A lock while its block runs. Any thread may use it."""
+    """A lock while its block runs. After that, it counts as lost. Any thread may use it."""
 
     def __init__(self, name: str, token: int, ttl: float, renewed: Moment) -> None:
         self.name = name
@@ -65,7 +69,10 @@ class HeldLock:
 
     def wait_for_loss(self, timeout: float | None = None) -> bool:
         """Blocks this thread until the lock is lost, or for `timeout` seconds. Returns `lost`."""
-        return self.lost or self._lost.wait(timeout) or self.lost
+        deadline = math.inf if timeout is None else time.monotonic() + timeout
+        while not self.lost and (left := deadline - time.monotonic()) > 0:
+            self._lost.wait(min(left, CLOCK_INTERVAL))
+        return self.lost
 
     def _seconds_left(self) -> float:
         return self._ttl * LOST_AFTER - self._renewed.age()
@@ -84,24 +91,34 @@ class LockSession:
         self.id: int | None = None
         self.key: str | None = None
         """The key of a request that may have opened a session, until its answer arrives."""
-        self.has_ended = False
 
     @asynccontextmanager
     async def hold(
         self, wait: float | None, on_loss: Callable[[], object]
     ) -> AsyncIterator[HeldLock]:
         """Calls `on_loss` at most once, and raises `LockLost` at the end of that block."""
+        self.nodes.check_is_open()
+        pool = self.nodes.pool()
+        waiting: asyncio.Future[None] = pool.loop.create_future()
+        pool.delay_close(waiting)
         try:
-            held = await self.acquire(math.inf if wait is None else time.monotonic() + wait)
-            renewing = asyncio.create_task(self.renew(held, on_loss))
+            try:
+                held = await self.acquire(math.inf if wait is None else time.monotonic() + wait)
+            finally:
+                waiting.set_result(None)
+            guarding = asyncio.create_task(self.guard(held, on_loss))
             try:
                 yield held
+                held.check()
             finally:
-                self.has_ended = True
-                renewing.cancel()
-            held.check()
+                guarding.cancel()
+                # Work can outlive the block, and must stop before the next holder begins.
+                held._lost.set()
         finally:
-            await self.close()
+            # A further cancellation must not end this task. anyio cancels each `await`.
+            closing = asyncio.create_task(self.close())
+            pool.delay_close(closing)
+            await asyncio.shield(closing)
 
     async def acquire(self, deadline: float) -> HeldLock:
         changed = asyncio.Event()
@@ -116,7 +133,9 @@ class LockSession:
                     left = max(deadline - time.monotonic(), ANSWER_TIME)
                     token = await self.ask(min(left, self.timeout))
                 except (Unavailable, OutcomeUnknown) as error:
-                    token, outage = None, str(error)
+                    token = None
+                    outage = str(error)
+                self.nodes.check_is_open()
                 if token is not None:
                     # After a slow answer, too little of the ttl may be left to begin the work.
                     if began.age() < self.ttl * LOST_AFTER / 2:
@@ -130,13 +149,13 @@ class LockSession:
                     raise LockBusy(f"another client holds the lock {self.name!r}")
                 watching = watching or asyncio.create_task(self.watch(changed))
                 with suppress(TimeoutError):
-                    async with asyncio.timeout(min(left, self.ttl * RENEW_AFTER)):
+                    async with self.nodes.pool().within(min(left, self.ttl * RENEW_AFTER)):
                         await changed.wait()
         finally:
             if watching:
                 watching.cancel()
 
-    async def ask(self, timeout: float) -> int | None:
+    async def ask(self, timeout: float, is_leaving: bool = False) -> int | None:
         """Joins the queue, or renews the place in it. Returns the token once there is one."""
         body: dict[str, Any] = {"wait": True, "mode": self.mode}
         body |= {"ttl": self.ttl} if self.id is None else {"session": self.id}
@@ -144,12 +163,20 @@ class LockSession:
         if is_first:
             self.key = str(uuid.uuid4())
         request = Request(
-            "POST", self.path, body=json.dumps(body).encode(), key=self.key, is_key_new=is_first
+            "POST",
+            self.path,
+            "token",
+            json.dumps(body).encode(),
+            self.key,
+            is_key_new=is_first,
+            is_urgent=not is_first,
+            outlives_client=is_leaving,
         )
         began = Moment()
         try:
-            answer = await self.nodes.call(request, timeout, self.patience())
-        except Unavailable:
+            answer = await self.call(request, timeout)
+        except (Unavailable, RuntimeError):
+            # The second one means that the client was closed before it sent the key.
             self.key = None
             raise
         except Rejected as error:
@@ -164,39 +191,60 @@ class LockSession:
 
     async def watch(self, changed: asyncio.Event) -> None:
         """It only shortens the wait, so its errors do not matter."""
-        with suppress(PaxosError):
-            async with aclosing(follow(self.nodes, self.path, {"follow": "true"})) as changes:
-                async for _ in changes:
-                    changed.set()
+        stream = Stream(self.nodes, f"{self.path}?follow=true", self.may_be_granted)
+        with suppress(PaxosError, RuntimeError):
+            async with aclosing(stream.batches()) as batches:
+                async for batch in batches:
+                    if any(batch):
+                        changed.set()
 
-    async def renew(self, held: HeldLock, on_loss: Callable[[], object]) -> None:
+    def may_be_granted(self, change: Any) -> bool:
+        """Whether a state or an event of the lock is a reason to ask again."""
+        if self.id is None:
+            return True
+        if "event" in change:
+            return bool(change["event"].get("Granted", {}).get("session") == self.id)
+        # A state lists only the first holders of a shared lock.
+        holders = [holder["session"] for holder in change["holders"]]
+        return self.id in holders or (self.mode == "shared" and change["holding"] > len(holders))
+
+    async def guard(self, held: HeldLock, on_loss: Callable[[], object]) -> None:
+        renewing = asyncio.create_task(self.renew(held))
+        try:
+            while not (held.lost or renewing.done() or self.nodes.is_closed):
+                await asyncio.wait([renewing], timeout=CLOCK_INTERVAL)
+        finally:
+            renewing.cancel()
+            held._lost.set()
+        on_loss()
+
+    async def renew(self, held: HeldLock) -> None:
+        """Returns at the loss of the lock."""
         # Unlike a renewal of the session, this notices that an administrator has taken the lock.
         body = json.dumps({"session": self.id, "mode": self.mode}).encode()
-        try:
+        request = Request("POST", self.path, "token", body, is_urgent=True)
+        # The second one means that the client is closed.
+        with suppress(PaxosError, RuntimeError):
             while not held.lost:
-                await asyncio.sleep(self.ttl * RENEW_AFTER - held._renewed.age())
+                if (left := self.ttl * RENEW_AFTER - held._renewed.age()) > 0:
+                    await asyncio.sleep(min(left, CLOCK_INTERVAL))
+                    continue
                 began = Moment()
-                request = Request("POST", self.path, body=body)
-                answer = await self.nodes.call(request, held._seconds_left(), self.patience())
+                answer = await self.call(request, held._seconds_left())
                 if answer["token"] != held.token or held.lost:
-                    break
+                    return
                 held._renewed = began
-        except (PaxosError, RuntimeError):
-            # The second one means that the client is closed.
-            pass
-        finally:
-            if not self.has_ended:
-                held._lost.set()
-                on_loss()
 
     async def close(self) -> None:
         """If this fails, the session expires."""
-        with suppress(PaxosError, RuntimeError):
+        with suppress(PaxosError):
             if self.key is not None:
-                await self.ask(ANSWER_TIME)
+                await self.ask(ANSWER_TIME, is_leaving=True)
             if self.id is not None:
-                request = Request("DELETE", f"/v1/sessions/{self.id}")
-                await self.nodes.call(request, ANSWER_TIME, self.patience())
+                path = f"/v1/sessions/{self.id}"
+                request = Request("DELETE", path, "session", is_urgent=True, outlives_client=True)
+                await self.call(request, ANSWER_TIME)
 
-    def patience(self) -> float:
-        return min(PATIENCE, max(self.ttl, TTL_MIN) / 10)
+    async def call(self, request: Request, timeout: float) -> Any:
+        patience = min(PATIENCE, max(self.ttl, TTL_MIN) / 10)
+        return await Call(self.nodes, request, patience).run(timeout)

@@ -1,0 +1,91 @@
+"""What the end of one attempt says about its request."""
+
+import json
+import math
+import re
+import ssl
+import time
+from dataclasses import dataclass
+from email.utils import parsedate_to_datetime
+from enum import Enum, auto
+from typing import Any
+
+import aiohttp
+
+REFUSED_CREDENTIAL = re.compile(r"ALERT_(\w*CERTIFICATE\w*|UNKNOWN_CA|ACCESS_DENIED)")
+"""The TLS alerts with which a server ends a handshake, before it reads any request."""
+
+KEY_REUSED = "idempotency key was used for another"
+"""Up to release 0.5.0, only these words distinguish that refusal from others with status 400."""
+
+
+class Kind(Enum):
+    UNSENT = auto()
+    """The node has not received the request, or has declined it for now."""
+    DENIED = auto()
+    """The node has refused the certificate of the client, and has not read the request."""
+    UNKNOWN = auto()
+    """The node, or a proxy, cannot say whether the command has run."""
+    SILENT = auto()
+    """A proxy has stopped waiting for the node."""
+    DIED = auto()
+    """The connection has ended while the node had the request."""
+    FINAL = auto()
+    """Another attempt would not help."""
+
+
+@dataclass(frozen=True)
+class Failure:
+    kind: Kind
+    text: str
+    status: int = 0
+    code: str | None = None
+    retry_after: float = 0.0
+    """The seconds for which the node wants no further attempt."""
+
+
+def outcome_of(response: aiohttp.ClientResponse, content: bytes, field: str) -> Any:
+    """The JSON of a successful answer, which has this field, or a `Failure`."""
+    status = response.status
+    try:
+        body = json.loads(content.decode())
+    except (ValueError, RecursionError):
+        body = None
+    if not isinstance(body, dict):
+        body = {}
+    if status == 200 and field in body:
+        return body
+    retry_after = seconds_of(response.headers.get("Retry-After", "0"))
+    if "error" not in body:
+        # A proxy has answered. It may have passed the request on, and knows no other attempt.
+        kind = Kind.FINAL if 300 <= status < 500 and status not in (408, 429) else Kind.UNKNOWN
+        kind = {502: Kind.DIED, 504: Kind.SILENT}.get(status, kind)
+        text = f"status {status} without an answer of a node"
+        return Failure(kind, text, status, "outcome_unknown", retry_after)
+    text = str(body["error"])
+    if body.get("code") == "key_reused" or (status == 400 and KEY_REUSED in text):
+        text = "an earlier request with this key had other content, so look up its result"
+        return Failure(Kind.FINAL, text, 422, "key_reused")
+    kinds = {408: Kind.UNSENT, 429: Kind.UNSENT, 503: Kind.UNSENT, 504: Kind.UNKNOWN}
+    return Failure(kinds.get(status, Kind.FINAL), text, status, body.get("code"), retry_after)
+
+
+def failure_of(error: Exception, is_sent: bool) -> Failure:
+    cause: BaseException | None = error
+    while cause:
+        if isinstance(cause, ssl.SSLError) and (alert := REFUSED_CREDENTIAL.search(str(cause))):
+            text = f"the node refuses the credential: {alert[1].lower().replace('_', ' ')}"
+            return Failure(Kind.DENIED, text, 401, "outcome_unknown")
+        cause = cause.__cause__
+    text = "no answer in time" if isinstance(error, TimeoutError) else str(error)
+    return Failure(Kind.DIED if is_sent else Kind.UNSENT, text or type(error).__name__)
+
+
+def seconds_of(retry_after: str) -> float:
+    """The header has a number or a date."""
+    try:
+        if retry_after.isdigit():
+            return float(retry_after)
+        return max(math.ceil(parsedate_to_datetime(retry_after).timestamp() - time.time()), 0)
+    except (ValueError, OverflowError):
+        return 0.0

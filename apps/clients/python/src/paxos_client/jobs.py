@@ -1,0 +1,101 @@
+"""Runs the coroutines of all blocking clients of a process on one thread."""
+
+import asyncio
+import ctypes
+import os
+import sys
+import threading
+from collections.abc import Coroutine
+from concurrent.futures import Future
+from typing import Any, Generic, TypeVar
+
+from .lock import ANSWER_TIME
+
+T = TypeVar("T")
+
+CLEANUP_MAX = 2 * ANSWER_TIME + 1
+"""The seconds for the two requests with which a session of a lock can end."""
+
+
+class LoopThread:
+    """There is only one, because all threads of gevent together can run only one event loop."""
+
+    def __init__(self) -> None:
+        self.loop: asyncio.AbstractEventLoop | None = None
+        self.starting = threading.Lock()
+        self.tasks: set[asyncio.Task[Any]] = set()
+
+    def running_loop(self) -> asyncio.AbstractEventLoop:
+        if self.loop is None:
+            with self.starting:
+                self.loop = self.loop or start_loop()
+        return self.loop
+
+    def on_fork(self) -> None:
+        # The cleanup of the parent's tasks would remove their sockets from the parent's loop. This
+        # reference lasts even while Python exits.
+        ctypes.pythonapi.Py_IncRef(ctypes.py_object((self.loop, self.tasks)))
+        self.tasks = set()
+        self.loop = None
+        self.starting = threading.Lock()
+
+
+THREAD = LoopThread()
+if sys.platform != "win32":
+    os.register_at_fork(after_in_child=THREAD.on_fork)
+
+
+class Job(Generic[T]):
+    """A coroutine on that thread. It costs less than `asyncio.run_coroutine_threadsafe`."""
+
+    def __init__(self, work: Coroutine[Any, Any, T]) -> None:
+        self.loop = THREAD.running_loop()
+        self.task: asyncio.Task[T]
+        self.running = threading.Lock()
+        self.running.acquire()
+        self.loop.call_soon_threadsafe(self.start, work)
+
+    def result(self) -> T:
+        try:
+            with self.running:
+                pass
+        except BaseException:
+            # For example after Ctrl-C.
+            self.cancel()
+            raise
+        return self.task.result()
+
+    def cancel(self) -> None:
+        """Also waits for the cleanup of the coroutine, because the process may end next."""
+        if self.is_served():
+            self.loop.call_soon_threadsafe(lambda: self.task.cancel())
+            if self.running.acquire(timeout=CLEANUP_MAX):
+                self.running.release()
+
+    def is_served(self) -> bool:
+        """Its thread does not run in the child of a fork, or while Python exits."""
+        return self.loop is THREAD.loop and not sys.is_finalizing()
+
+    def start(self, work: Coroutine[Any, Any, T]) -> None:
+        self.task = self.loop.create_task(work)
+        self.task.add_done_callback(self.on_end)
+        THREAD.tasks.add(self.task)
+
+    def on_end(self, task: asyncio.Task[T]) -> None:
+        THREAD.tasks.discard(task)
+        self.running.release()
+
+
+def start_loop() -> asyncio.AbstractEventLoop:
+    started: Future[asyncio.AbstractEventLoop] = Future()
+
+    def serve() -> None:
+        try:
+            loop = asyncio.new_event_loop()
+            loop.call_soon(started.set_result, loop)
+            loop.run_forever()
+        except Exception as error:
+            started.set_exception(error)
+
+    threading.Thread(target=serve, name="paxos_client", daemon=True).start()
+    return started.result()
