@@ -1,8 +1,10 @@
+import { Attempt } from "./attempt.js";
 import { OutcomeUnknown, PaxosError, Rejected, Suspected, Unavailable } from "./errors.js";
-import type { Failure, Nodes, Outcome, Request } from "./nodes.js";
-import { Wakeup } from "./waits.js";
+import type { Failure } from "./failures.js";
+import type { Address, Nodes, Request } from "./nodes.js";
+import { Wakeup, onAbort } from "./waits.js";
 
-/** After this time, a further node gets a request. The earlier attempt stays open. */
+/** After this time, a request gets a further attempt. The earlier one stays open. */
 export const PATIENCE_MS = 1000;
 
 /** The pause between two attempts, after each node has failed. */
@@ -11,48 +13,48 @@ export const PAUSE_MAX_MS = 500;
 
 const DEATHS_MAX = 2;
 
-interface Attempt {
-  url: string;
-  stop: AbortController;
-  isSent: boolean;
-  outcome?: Outcome;
-}
+/** One address can stand for several nodes, as that of a proxy does. */
+const OPEN_PER_ADDRESS_MAX = 3;
 
 /** Sends one request to the nodes until it has an answer, and decides what its failure means. */
 export class Call {
-  readonly #idle: string[];
-  readonly #open = new Set<Attempt>();
-  readonly #reasons = new Map<string, string>();
+  isKeyReused = false;
+  #addresses: Address[] = [];
+  #open: Attempt[] = [];
+  readonly #tried = new Map<Address, { notBefore: number; failure?: Failure }>();
   readonly #wakeup = new Wakeup();
+  readonly #wake = (): void => this.#wakeup.set();
   #attempts = 0;
   #deaths = 0;
+  /** The attempts whose node has died, or may still die with the request. */
+  #lost = 0;
   #mayHaveRun = false;
 
   constructor(
     private readonly nodes: Nodes,
     private readonly request: Request,
     private readonly patience = PATIENCE_MS,
-  ) {
-    this.#idle = nodes.inOrder();
-  }
+  ) {}
 
   /** Returns the JSON of the answer. The signal ends the call as its deadline does. */
   async run<T>(timeout: number, signal?: AbortSignal): Promise<T> {
-    const deadline = performance.now() + timeout;
-    const wake = (): void => this.#wakeup.set();
-    signal?.addEventListener("abort", wake);
+    let now = performance.now();
+    const deadline = now + timeout;
+    const turn = this.request.isUrgent ? undefined : this.nodes.turns.ask(this.#wake);
+    const forgetSignal = onAbort(signal, this.#wake);
+    this.nodes.onClose.add(this.#wake);
     try {
       let nextAt = 0;
-      for (let now = performance.now(); now < deadline; now = performance.now()) {
-        if (signal?.aborted || this.nodes.agent.destroyed) break;
-        if (now >= nextAt && this.#mayBegin()) {
-          this.#begin();
-          nextAt = now + this.patience;
+      for (; now < deadline && !signal?.aborted && !this.#isClosed(); now = performance.now()) {
+        if (turn && !turn.hasCome) {
+          await this.#wakeup.wait(deadline - now);
+          continue;
         }
-        await this.#wakeup.wait((this.#mayBegin() ? Math.min(nextAt, deadline) : deadline) - now);
-        for (const { url, outcome } of this.#open) {
+        if (now >= nextAt) nextAt = this.#beginIfPossible(now);
+        await this.#wakeup.wait(Math.min(nextAt, deadline) - now);
+        for (const { address, outcome } of this.#open) {
           if (outcome?.kind !== "answer") continue;
-          this.nodes.preferred = url;
+          this.nodes.preferred = address;
           return outcome.body as T;
         }
         for (const attempt of this.#open) {
@@ -68,67 +70,82 @@ export class Call {
       signal?.throwIfAborted();
       throw new Unavailable(this.#allReasons());
     } finally {
-      signal?.removeEventListener("abort", wake);
-      for (const attempt of this.#open) {
-        if (!attempt.outcome) attempt.stop.abort();
-      }
+      forgetSignal();
+      this.nodes.onClose.delete(this.#wake);
+      for (const attempt of this.#open) attempt.stop();
+      if (turn) this.nodes.turns.end(turn);
     }
   }
 
-  #mayBegin(): boolean {
-    // A silent node may still die with the query.
-    const atRisk = this.request.isQuery ? this.#deaths + this.#open.size : 0;
-    return this.#idle.length > 0 && atRisk < DEATHS_MAX;
+  #isClosed(): boolean {
+    return this.nodes.isClosed && !this.request.outlivesClient;
   }
 
-  #begin(): void {
-    const url = this.#idle.shift() as string;
-    // After one outage, a connection to another node can be dead too, and would count twice.
-    const mustProbe = Boolean(this.request.isQuery) && this.#deaths + this.#open.size > 0;
-    const attempt: Attempt = { url, stop: new AbortController(), isSent: false };
-    this.#open.add(attempt);
+  /** Returns when to try that again. */
+  #beginIfPossible(now: number): number {
+    if (this.#attempts === 0) this.#addresses = this.nodes.inOrder();
+    let nextAt = now + this.patience;
+    for (const address of this.#addresses) {
+      if (!this.#hasRoomAt(address)) continue;
+      const notBefore = this.#tried.get(address)?.notBefore ?? now;
+      if (notBefore <= now) {
+        this.#begin(address, now);
+        return now + this.patience;
+      }
+      nextAt = Math.min(nextAt, notBefore);
+    }
+    return nextAt;
+  }
+
+  #hasRoomAt(address: Address): boolean {
+    const openThere = this.#open.filter((attempt) => attempt.address === address).length;
+    if (!this.request.isQuery) return openThere < OPEN_PER_ADDRESS_MAX;
+    // A silent node may still die with the query. The second place is for another address, if
+    // there is one.
+    const isOnlyAddress = this.#addresses.length === 1;
+    return this.#lost + this.#open.length < DEATHS_MAX && (isOnlyAddress || openThere === 0);
+  }
+
+  #begin(address: Address, now: number): void {
+    this.#addresses = [...this.#addresses.filter((other) => other !== address), address];
+    const failure = this.#tried.get(address)?.failure;
+    this.#tried.set(address, { notBefore: now + this.patience, failure });
     this.#attempts += 1;
-    if (!this.#reasons.has(url)) this.#reasons.set(url, "no answer in time");
-    void this.#send(attempt, mustProbe).then((outcome) => {
-      attempt.outcome = outcome;
-      this.#wakeup.set();
-    });
-  }
-
-  async #send(attempt: Attempt, mustProbe: boolean): Promise<Outcome> {
-    const { url, stop } = attempt;
-    if (mustProbe) {
-      // A node that cannot be reached must not keep its place among the attempts of a query.
-      const answered = new Wakeup();
-      let probe: Outcome | undefined;
-      const sent = this.nodes.send(url, { method: "GET", path: "/livez" }, stop.signal, () => {});
-      void sent.then((outcome) => {
-        probe = outcome;
-        answered.set();
-      });
-      stop.signal.addEventListener("abort", () => answered.set());
-      await answered.wait(this.patience * this.#attempts);
-      if (!probe || (probe.kind !== "answer" && probe.status === 0)) {
-        stop.abort();
-        return { kind: "unsent", text: probe?.text ?? "no answer in time", status: 0 };
-      }
-    }
-    return this.nodes.send(url, this.request, stop.signal, () => (attempt.isSent = true));
+    // Whatever has silenced one connection may have silenced the idle ones too.
+    const idle = this.#open.length === 0 ? address.idle.pop() : undefined;
+    const connection = idle ?? this.nodes.newConnection(address);
+    const attempt = new Attempt(this.nodes, address, connection, this.#wake);
+    // After one outage, a connection to another node can be dead too, and would count twice. A
+    // node that cannot be reached must not keep its place among the attempts of a query.
+    const mustProbe = this.request.isQuery && this.#lost + this.#open.length > 0;
+    this.#open.push(attempt);
+    if (mustProbe) attempt.sendAfterProbe(this.request, this.patience * this.#attempts);
+    else attempt.send(this.request);
   }
 
   #pause(): number {
-    const rounds = Math.floor(this.#attempts / this.nodes.urls.length);
+    const rounds = Math.floor(this.#attempts / this.#addresses.length);
     return rounds === 0 ? 0 : Math.min(PAUSE_MIN_MS * 2 ** rounds, PAUSE_MAX_MS);
   }
 
   #onFailure(attempt: Attempt, failure: Failure): void {
-    this.#open.delete(attempt);
-    this.#idle.push(attempt.url);
-    this.#reasons.set(attempt.url, failure.text);
-    if (failure.kind === "final") throw this.#errorOf(attempt.url, failure);
-    if (failure.kind !== "unsent") this.#mayHaveRun = true;
-    if (failure.kind === "died") this.#deaths += 1;
-    if (this.request.isQuery && this.#deaths >= DEATHS_MAX) {
+    const { kind, retryAfterMs = 0 } = failure;
+    attempt.stop();
+    this.#open = this.#open.filter((other) => other !== attempt);
+    // A longer pause could cost the lock.
+    const pause = Math.min(retryAfterMs, this.request.isUrgent ? this.patience : Infinity);
+    this.#tried.set(attempt.address, { notBefore: performance.now() + pause, failure });
+    const denies = (address: Address): boolean =>
+      this.#tried.get(address)?.failure?.kind === "denied";
+    if (kind === "final" || this.#addresses.every(denies)) {
+      this.isKeyReused = failure.code === "key_reused";
+      throw this.#errorOf(attempt.address.url, failure);
+    }
+    if (kind !== "unsent" && kind !== "denied") this.#mayHaveRun = true;
+    if (kind === "died") this.#deaths += 1;
+    if (kind === "died" || kind === "silent") this.#lost += 1;
+    if (this.request.isQuery && this.#lost >= DEATHS_MAX) {
+      if (this.#deaths < DEATHS_MAX) throw new Unavailable(this.#allReasons());
       throw new Suspected(`two nodes have died with this query: ${this.#allReasons()}`);
     }
   }
@@ -155,10 +172,14 @@ export class Call {
   }
 
   #hasOpenAttempt(): boolean {
-    return this.#mayHaveRun || [...this.#open].some((attempt) => attempt.isSent);
+    return this.#mayHaveRun || this.#open.some((attempt) => attempt.isSent);
   }
 
   #allReasons(): string {
-    return [...this.#reasons].map(([url, reason]) => `${url}: ${reason}`).join("; ");
+    if (this.#isClosed()) return "the client is closed";
+    const reasons = [...this.#tried].map(
+      ([{ url }, { failure }]) => `${url}: ${failure?.text ?? "no answer in time"}`,
+    );
+    return reasons.join("; ") || "the call has ended before its turn";
   }
 }

@@ -1,9 +1,9 @@
 import { randomUUID } from "node:crypto";
 
 import { Call } from "./calls.js";
-import { tlsFiles } from "./credentials.js";
+import { tlsOptions } from "./credentials.js";
 import { type HeldLock, type LockOptions, LockSession } from "./lock.js";
-import { Nodes, type Request, withParameters } from "./nodes.js";
+import { Nodes, type Request, segment, withParameters } from "./nodes.js";
 import { follow } from "./streams.js";
 import { encode } from "./values.js";
 import type { Integer, Lagged, Message, Read, ReadLevel, ServiceEvent } from "./values.js";
@@ -13,7 +13,12 @@ export interface ClientOptions {
   credential?: string;
   /** A bearer token, instead of a credential. */
   token?: string;
-  /** A file with further authorities to trust. */
+  /** Whether the token may go to another host over `http://`. Default: no. */
+  allowPlainToken?: boolean;
+  /**
+   * A file with the authorities to trust, beside those of the credential. The authorities of
+   * Node.js apply only if you give neither.
+   */
   ca?: string;
   /** The time for one call, with all its attempts. Default: 10,000. */
   timeoutMs?: number;
@@ -75,29 +80,22 @@ export class Client {
 
   /** `urls` are the nodes, such as `https://h1:8400`. One text can have several, with commas. */
   constructor(urls: string | string[], options: ClientOptions = {}) {
-    const listed = typeof urls === "string" ? urls.split(/[\s,]+/).filter(Boolean) : urls;
-    // Errors name the addresses, so those must have no password.
-    const isValid = (url: string): boolean => /^https?:\/\/[^@]+$/.test(url) && URL.canParse(url);
-    if (listed.length === 0 || !listed.every(isValid)) {
-      throw new TypeError("give each node as an address like https://h1:8400, without a user");
-    }
-    const distinct = new Set(listed.map((url) => url.replace(/\/$/, "")));
-    const tls = tlsFiles(options.credential, options.ca);
-    this.nodes = new Nodes([...distinct], tls, options.token?.trim());
+    const tls = tlsOptions(options.credential, options.ca);
+    this.nodes = new Nodes(urls, tls, options.token?.trim(), options.allowPlainToken);
     this.#timeout = options.timeoutMs ?? 10_000;
   }
 
-  /** Ends all connections, calls and watches. */
-  async close(): Promise<void> {
-    await this.nodes.agent.destroy();
+  /** Ends all connections, calls and watches, and leaves the queues of locks. */
+  close(): Promise<void> {
+    return this.nodes.close();
   }
 
   /**
    * Runs a command once, and returns its reply. Both have the JSON form of their types.
    * It fails with `NoEffect` or `OutcomeUnknown`.
    */
-  async command<R = unknown>(command: unknown, options: CommandOptions = {}): Promise<R> {
-    return (await this.change<{ reply: R }>("POST", "/v1/command", command, options)).reply;
+  command<R = unknown>(command: unknown, options: CommandOptions = {}): Promise<R> {
+    return this.change<R>("POST", "/v1/command", "reply", command, options);
   }
 
   /** Runs a query, and returns its answer. */
@@ -108,26 +106,17 @@ export class Client {
   /** Like `query`, with the slot of the state that has answered. */
   async read<A = unknown>(query: unknown, options: ReadOptions = {}): Promise<Read<A>> {
     const path = withParameters("/v1/query", { read: options.level });
-    const request: Request = { method: "POST", path, body: encode(query), isQuery: true };
+    const text = encode(query, "as given");
+    const request: Request = { method: "POST", path, field: "answer", body: text, isQuery: true };
     const body = await this.call<ReadFields & { answer: A }>(request, options);
     return readOf(body.answer, body);
   }
 
   /** Yields each event once and in order. It waits for the cluster without a limit. */
-  async *watch<E = unknown>(options: WatchOptions = {}): AsyncGenerator<ServiceEvent<E> | Lagged> {
+  watch<E = unknown>(options: WatchOptions = {}): AsyncGenerator<ServiceEvent<E> | Lagged> {
     const { topic, prefix, after, signal } = options;
-    const parameters = { topic, prefix, after };
-    for await (const item of follow<EventFields<E>>(this.nodes, "/v1/events", parameters, signal)) {
-      if (item.type === "lagged") {
-        yield item;
-      } else if (item.body.lagged) {
-        yield { type: "lagged", reason: "the node does not have some events" };
-      } else {
-        const { bytes, topic, slot } = item.body;
-        const event = bytes === undefined ? item.body.event : (Buffer.from(bytes, "base64") as E);
-        yield { type: "event", topic, slot, event };
-      }
-    }
+    const path = withParameters("/v1/events", { topic, prefix, after });
+    return follow(this.nodes, path, eventOf<E>, signal);
   }
 
   /** One counter of the service `counter`. */
@@ -152,11 +141,15 @@ export class Client {
     return new LockSession(this.nodes, name, options, this.#timeout).hold(work);
   }
 
-  /** @internal */
+  /**
+   * Returns one field of the answer.
+   * @internal
+   */
   async change<T>(
     method: Request["method"],
     path: string,
-    body: unknown,
+    field: string,
+    value: unknown,
     options: CommandOptions,
   ): Promise<T> {
     const key = options.key ?? randomUUID();
@@ -164,7 +157,20 @@ export class Client {
       throw new TypeError("a key must be 1 to 240 characters of ASCII, without outer spaces");
     }
     const isRepeat = options.key !== undefined;
-    return this.call({ method, path, body: encode(body), key, isRepeat }, options);
+    const { timeoutMs = this.#timeout, signal } = options;
+    const deadline = performance.now() + timeoutMs;
+    const request = { method, path, field, body: encode(value, "sorted"), key, isRepeat };
+    // The key may be from a client of release 0.5.0, which has sent this form.
+    const plainBody = isRepeat ? encode(value, "as given") : undefined;
+    const call = new Call(this.nodes, request);
+    try {
+      return (await call.run<Record<string, T>>(timeoutMs, signal))[field] as T;
+    } catch (error) {
+      if (!(call.isKeyReused && plainBody)) throw error;
+    }
+    const plainPath = path.replace(/%2[1789AE]/g, decodeURIComponent);
+    const plain = new Call(this.nodes, { ...request, path: plainPath, body: plainBody });
+    return (await plain.run<Record<string, T>>(deadline - performance.now(), signal))[field] as T;
   }
 
   /** @internal */
@@ -180,7 +186,7 @@ export class Counter {
 
   constructor(client: Client, name: string) {
     this.#client = client;
-    this.#path = `/v1/counters/${encodeURIComponent(name)}`;
+    this.#path = `/v1/counters/${segment(name)}`;
   }
 
   /** Returns the new value. */
@@ -203,7 +209,7 @@ export class Counter {
 
   async read(options: ReadOptions = {}): Promise<Read<bigint>> {
     const path = withParameters(this.#path, { read: options.level });
-    const request: Request = { method: "GET", path, isQuery: true };
+    const request: Request = { method: "GET", path, field: "value", isQuery: true };
     const body = await this.#client.call<ReadFields & { value: Integer }>(request, options);
     return readOf(BigInt(body.value), body);
   }
@@ -215,8 +221,7 @@ export class Counter {
     options: CommandOptions,
   ): Promise<bigint> {
     const path = this.#path + suffix;
-    const answer = await this.#client.change<{ value: Integer }>(method, path, body, options);
-    return BigInt(answer.value);
+    return BigInt(await this.#client.change<Integer>(method, path, "value", body, options));
   }
 }
 
@@ -227,14 +232,13 @@ export class Chat {
 
   constructor(client: Client, room: string) {
     this.#client = client;
-    this.#path = `/v1/rooms/${encodeURIComponent(room)}/messages`;
+    this.#path = `/v1/rooms/${segment(room)}/messages`;
   }
 
   /** Returns the number of the message. `name` is the author, for a client without one. */
   async say(text: string, options: CommandOptions & { name?: string } = {}): Promise<bigint> {
     const body = { text, name: options.name };
-    const answer = await this.#client.change<{ seq: Integer }>("POST", this.#path, body, options);
-    return BigInt(answer.seq);
+    return BigInt(await this.#client.change<Integer>("POST", this.#path, "seq", body, options));
   }
 
   /** One page of messages, by default the newest 50. */
@@ -243,32 +247,34 @@ export class Chat {
   ): Promise<Message[]> {
     const { before, after, limit, level } = options;
     const path = withParameters(this.#path, { before, after, limit, read: level });
-    const request: Request = { method: "GET", path, isQuery: true };
+    const request: Request = { method: "GET", path, field: "messages", isQuery: true };
     const page = await this.#client.call<{ messages: MessageFields[] }>(request, options);
     return page.messages.map(messageOf);
   }
 
   /** Yields each message after the one with this number, or else each new one. */
-  async *follow(
+  follow(
     options: { after?: Integer; signal?: AbortSignal } = {},
   ): AsyncGenerator<Message | Lagged> {
-    const parameters = { follow: "true", after: options.after };
-    const items = follow<MessageFields>(this.#client.nodes, this.#path, parameters, options.signal);
-    for await (const item of items) {
-      if (item.type === "lagged") {
-        yield item;
-      } else if (item.body.gone) {
-        const { first, last } = item.body.gone;
-        yield { type: "lagged", reason: `the messages ${first} to ${last} are deleted` };
-      } else {
-        yield messageOf(item.body);
-      }
-    }
+    const path = withParameters(this.#path, { follow: "true", after: options.after });
+    return follow(this.#client.nodes, path, messageOrGapOf, options.signal);
   }
 }
 
 function readOf<T>(answer: T, { slot, behind_ms }: ReadFields): Read<T> {
   return { answer, slot, behindMs: behind_ms ?? undefined };
+}
+
+function eventOf<E>(body: EventFields<E>): ServiceEvent<E> | Lagged {
+  if (body.lagged) return { type: "lagged", reason: "the node does not have some events" };
+  const event = body.bytes === undefined ? body.event : (Buffer.from(body.bytes, "base64") as E);
+  return { type: "event", topic: body.topic, slot: body.slot, event };
+}
+
+function messageOrGapOf(body: MessageFields): Message | Lagged {
+  if (!body.gone) return messageOf(body);
+  const { first, last } = body.gone;
+  return { type: "lagged", reason: `the messages ${first} to ${last} are deleted` };
 }
 
 function messageOf({ seq, author, text, said_at }: MessageFields): Message {

@@ -1,22 +1,35 @@
 import { X509Certificate, createPrivateKey } from "node:crypto";
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
+import type { ConnectionOptions, DetailedPeerCertificate } from "node:tls";
+import { checkServerIdentity, createSecureContext } from "node:tls";
+
+import { Revocations } from "./revocations.js";
 
 const LINE_PREFIX = "paxos1.";
 
-export interface TlsFiles {
+export type TlsOptions = Pick<ConnectionOptions, "secureContext" | "checkServerIdentity">;
+
+interface TlsFiles {
   ca?: string[];
   cert?: string;
   key?: string;
 }
 
 /** `credential` is the line of `PAXOS_CREDENTIAL`, or a folder with the three `.pem` files. */
-export function tlsFiles(credential?: string, ca?: string): TlsFiles {
+export function tlsOptions(credential?: string, ca?: string): TlsOptions {
   let files: TlsFiles = {};
   if (credential?.trim().startsWith(LINE_PREFIX)) files = ofLine(credential.trim());
   else if (credential !== undefined) files = ofFolder(credential);
   if (ca !== undefined) files.ca = [...(files.ca ?? []), readFileSync(ca, "utf8")];
-  return files;
+  const revocations = new Revocations(files.ca?.join("") ?? "");
+  return {
+    secureContext: createSecureContext(files),
+    checkServerIdentity: (host, certificate) =>
+      revocations.concern(certificate as DetailedPeerCertificate)
+        ? new Error("the certificate of the node is revoked")
+        : checkServerIdentity(host, certificate),
+  };
 }
 
 function ofFolder(folder: string): TlsFiles {

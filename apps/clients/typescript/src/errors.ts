@@ -39,5 +39,5 @@ export class OutcomeUnknown extends PaxosError {
 /** Another client still holds the lock at the end of the wait. */
 export class LockBusy extends NoEffect {}
 
-/** The lock was not renewed in time, or was released by an administrator. */
+/** The lock was not renewed in time, or it was released. */
 export class LockLost extends PaxosError {}

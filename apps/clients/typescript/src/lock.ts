@@ -1,12 +1,12 @@
 import { randomUUID } from "node:crypto";
-import { setTimeout as sleep } from "node:timers/promises";
+import { setMaxListeners } from "node:events";
 
 import { Call, PATIENCE_MS } from "./calls.js";
 import { LockBusy, LockLost, OutcomeUnknown, Rejected, Unavailable } from "./errors.js";
-import type { Nodes, Request } from "./nodes.js";
+import { type Nodes, type Request, segment } from "./nodes.js";
 import { follow } from "./streams.js";
 import { type Integer, encode } from "./values.js";
-import { Moment, Wakeup } from "./waits.js";
+import { Moment, Wakeup, onAbort } from "./waits.js";
 
 /** The part of the ttl between two renewals. */
 const RENEW_AFTER = 0.2;
@@ -20,6 +20,9 @@ const LOST_AFTER = 0.7;
 /** The time that a request gets even at the end of a wait. */
 const ANSWER_MS = 3000;
 
+/** The time between two looks at the clocks. Timers stand still while the host is suspended. */
+const CLOCK_INTERVAL_MS = 500;
+
 export interface LockOptions {
   /** Without a renewal, the cluster grants the lock again after this time. Default: 10,000. */
   ttlMs?: number;
@@ -31,7 +34,7 @@ export interface LockOptions {
   signal?: AbortSignal;
 }
 
-/** A lock while its callback runs. */
+/** A lock while its callback runs. After that, it counts as lost. */
 export interface HeldLock {
   /** The fencing token. Send it with each write, and let the resource refuse lower ones. */
   readonly token: bigint;
@@ -45,6 +48,11 @@ interface Acquired {
   session: Integer;
   token: Integer | null;
 }
+
+/** An event of a lock, or its state. */
+type Change =
+  | { event: { Granted?: { session: Integer } } }
+  | { holders: { session: Integer }[]; holding: number };
 
 /** One attempt to hold one lock. */
 export class LockSession {
@@ -63,36 +71,54 @@ export class LockSession {
     private readonly options: LockOptions,
     private readonly timeout: number,
   ) {
-    this.#path = `/v1/locks/${encodeURIComponent(name)}`;
+    this.#path = `/v1/locks/${segment(name)}`;
     this.#ttl = options.ttlMs ?? 10_000;
     this.#mode = options.shared ? "shared" : "exclusive";
   }
 
   async hold<T>(work: (lock: HeldLock) => T | Promise<T>): Promise<T> {
-    const ended = new AbortController();
+    this.nodes.checkIsOpen();
+    const endWait = this.nodes.delayClose();
     try {
       const token = await this.#acquire();
-      const loss = new AbortController();
-      const lose = (): void =>
-        loss.abort(new LockLost(`the lock "${this.name}" with the token ${token} is lost`));
-      const check = (): void => {
-        if (this.#timeLeft() <= 0) lose();
-        loss.signal.throwIfAborted();
-      };
-      const onEnd = (): void => (ended.signal.aborted ? undefined : lose());
-      this.#renew(token, ended.signal).then(onEnd, onEnd);
-      try {
-        const result = await work({ token, signal: loss.signal, check });
-        check();
-        return result;
-      } catch (error) {
-        // Functions of Node.js wrap the reason of a signal in an error of their own.
-        const isAbort = error instanceof Error && error.name === "AbortError";
-        throw isAbort && loss.signal.aborted ? loss.signal.reason : error;
-      }
+      endWait();
+      return await this.#guard(token, work);
     } finally {
-      ended.abort();
+      const endDeparture = this.nodes.delayClose();
+      endWait();
       await this.#close();
+      endDeparture();
+    }
+  }
+
+  async #guard<T>(token: bigint, work: (lock: HeldLock) => T | Promise<T>): Promise<T> {
+    const loss = new AbortController();
+    const { signal } = loss;
+    // The work may give the signal to any number of steps.
+    setMaxListeners(0, signal);
+    const lose = (): void =>
+      loss.abort(new LockLost(`the lock "${this.name}" with the token ${token} is lost`));
+    const readClocks = (): void => {
+      if (this.#timeLeft() <= 0 || this.nodes.isClosed) lose();
+    };
+    const check = (): void => {
+      readClocks();
+      signal.throwIfAborted();
+    };
+    const timer = setInterval(readClocks, CLOCK_INTERVAL_MS);
+    this.#renew(token, signal).then(lose, lose);
+    try {
+      const result = await work({ token, signal, check });
+      check();
+      return result;
+    } catch (error) {
+      // Functions of Node.js wrap the reason of a signal in an error of their own.
+      const isAbort = error instanceof Error && error.name === "AbortError";
+      throw isAbort && signal.aborted ? signal.reason : error;
+    } finally {
+      clearInterval(timer);
+      // Steps can outlive the callback, and must stop before the next holder begins.
+      lose();
     }
   }
 
@@ -103,7 +129,8 @@ export class LockSession {
     const wake = (): void => changed.set();
     const granted = new AbortController();
     let watching: Promise<void> | undefined;
-    signal?.addEventListener("abort", wake);
+    const forgetSignal = onAbort(signal, wake);
+    this.nodes.onClose.add(wake);
     try {
       for (;;) {
         this.#renewed = new Moment();
@@ -112,12 +139,13 @@ export class LockSession {
         let token: Integer | null = null;
         try {
           const left = Math.max(deadline - performance.now(), ANSWER_MS);
-          token = await this.#ask(Math.min(left, this.timeout), signal);
+          token = await this.#ask(Math.min(left, this.timeout), { signal });
         } catch (error) {
           if (!(error instanceof Unavailable || error instanceof OutcomeUnknown)) throw error;
           outage = error.message;
         }
         signal?.throwIfAborted();
+        this.nodes.checkIsOpen();
         if (token !== null) {
           // After a slow answer, too little of the ttl may be left to begin the work.
           if (this.#timeLeft() > (this.#ttl * LOST_AFTER) / 2) return BigInt(token);
@@ -134,20 +162,24 @@ export class LockSession {
         await changed.wait(Math.min(left, this.#ttl * RENEW_AFTER));
       }
     } finally {
-      signal?.removeEventListener("abort", wake);
+      forgetSignal();
+      this.nodes.onClose.delete(wake);
       granted.abort();
     }
   }
 
   /** Joins the queue, or renews the place in it. Returns the token once there is one. */
-  async #ask(timeout: number, signal?: AbortSignal): Promise<Integer | null> {
+  async #ask(
+    timeout: number,
+    { signal, outlivesClient }: { signal?: AbortSignal; outlivesClient?: boolean },
+  ): Promise<Integer | null> {
     const own = this.#id === undefined ? { ttl: this.#ttl / 1000 } : { session: this.#id };
-    const body = encode({ wait: true, mode: this.#mode, ...own });
+    const body = encode({ wait: true, mode: this.#mode, ...own }, "as given");
     const isRepeat = this.#id !== undefined || this.#key !== undefined;
     const key = isRepeat ? this.#key : randomUUID();
     this.#key = undefined;
     try {
-      const request: Request = { method: "POST", path: this.#path, body, key, isRepeat };
+      const request = { ...this.#post(body), key, isRepeat, isUrgent: isRepeat, outlivesClient };
       const answer = await this.#call(request).run<Acquired>(timeout, signal);
       this.#id = answer.session;
       return answer.token;
@@ -162,18 +194,35 @@ export class LockSession {
   }
 
   async #watch(changed: Wakeup, signal: AbortSignal): Promise<void> {
-    const changes = follow(this.nodes, this.#path, { follow: "true" }, signal);
-    while (!(await changes.next()).done) changed.set();
+    const path = `${this.#path}?follow=true`;
+    const mayBeGranted = (change: Change): boolean => this.#mayBeGranted(change);
+    for await (const isReason of follow(this.nodes, path, mayBeGranted, signal)) {
+      if (isReason) changed.set();
+    }
+  }
+
+  #mayBeGranted(change: Change): boolean {
+    if (this.#id === undefined) return true;
+    if ("event" in change) return change.event.Granted?.session === this.#id;
+    // A state lists only the first holders of a shared lock.
+    const mayBeUnlisted = this.#mode === "shared" && change.holding > change.holders.length;
+    return mayBeUnlisted || change.holders.some(({ session }) => session === this.#id);
   }
 
   /** Returns or fails at the loss of the lock, or at the signal. */
   async #renew(token: bigint, signal: AbortSignal): Promise<void> {
     // Unlike a renewal of the session, this notices that an administrator has taken the lock.
-    const body = encode({ session: this.#id, mode: this.#mode });
-    for (;;) {
-      await sleep(Math.max(this.#ttl * RENEW_AFTER - this.#renewed.age(), 0), null, { signal });
+    const body = encode({ session: this.#id, mode: this.#mode }, "as given");
+    const ended = new Wakeup();
+    onAbort(signal, () => ended.set());
+    while (!signal.aborted) {
+      const left = this.#ttl * RENEW_AFTER - this.#renewed.age();
+      if (left > 0) {
+        await ended.wait(Math.min(left, CLOCK_INTERVAL_MS));
+        continue;
+      }
       const began = new Moment();
-      const call = this.#call({ method: "POST", path: this.#path, body });
+      const call = this.#call({ ...this.#post(body), isUrgent: true });
       const answer = await call.run<Acquired>(this.#timeLeft(), signal);
       if (answer.token === null || BigInt(answer.token) !== token || this.#timeLeft() <= 0) return;
       this.#renewed = began;
@@ -182,10 +231,17 @@ export class LockSession {
 
   /** If this fails, the session expires. */
   async #close(): Promise<void> {
-    if (this.#key !== undefined) await this.#ask(ANSWER_MS).catch(() => undefined);
+    const outlivesClient = true;
+    if (this.#key !== undefined) await this.#ask(ANSWER_MS, { outlivesClient }).catch(() => null);
     if (this.#id === undefined) return;
-    const call = this.#call({ method: "DELETE", path: `/v1/sessions/${this.#id}` });
-    await call.run(ANSWER_MS).catch(() => undefined);
+    const path = `/v1/sessions/${this.#id}`;
+    const request: Request = { method: "DELETE", path, field: "session", isUrgent: true };
+    const call = this.#call({ ...request, outlivesClient });
+    await call.run(ANSWER_MS).catch(() => null);
+  }
+
+  #post(body: string): Request {
+    return { method: "POST", path: this.#path, field: "token", body };
   }
 
   #timeLeft(): number {

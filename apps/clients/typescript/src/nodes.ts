@@ -1,10 +1,11 @@
-import { Agent } from "undici";
+import { Client as Connection, buildConnector } from "undici";
 
-import type { TlsFiles } from "./credentials.js";
-import { decode } from "./values.js";
+import type { TlsOptions } from "./credentials.js";
+import { Names } from "./names.js";
+import { Turns } from "./waits.js";
 
-/** Further requests to a node wait for a connection, within their timeout. */
-const CONNECTIONS_MAX = 1000;
+/** Further calls wait for their turn, within their timeout. */
+const CALLS_MAX = 256;
 
 /** A node closes an idle connection later than this, so no request meets that close. */
 const IDLE_MS = 2000;
@@ -16,6 +17,8 @@ export type Parameters = Record<string, string | number | bigint | undefined>;
 export interface Request {
   method: "GET" | "POST" | "PUT" | "DELETE";
   path: string;
+  /** A field of the answer. A success without it does not come from a node. */
+  field: string;
   body?: string;
   /** The idempotency key of a command. Any other request must be safe to repeat. */
   key?: string;
@@ -23,39 +26,102 @@ export interface Request {
   isRepeat?: boolean;
   /** A query can end the node that runs it, so it must not reach one node after the other. */
   isQuery?: boolean;
+  /** It keeps or ends a session of a lock, so it waits for no other call. */
+  isUrgent?: boolean;
+  outlivesClient?: boolean;
 }
 
-/**
- * - `unsent`: the node has not received the request, or has declined it for now.
- * - `unknown`: the node, or a proxy, cannot say whether the command has run.
- * - `died`: the connection has ended while the node had the request.
- * - `final`: another attempt would not help.
- */
-export interface Failure {
-  kind: "unsent" | "unknown" | "died" | "final";
-  text: string;
-  status: number;
-  code?: string;
+export interface Address {
+  url: string;
+  origin: string;
+  /** The path before `/v1`. A request adds its own as text: a URL would resolve a name `..`. */
+  prefix: string;
+  /** Each opens its socket again when it is needed. The last one was used last. */
+  idle: Connection[];
 }
-
-export type Outcome = { kind: "answer"; body: unknown } | Failure;
 
 /** The addresses of the nodes, and the connections to them. */
 export class Nodes {
-  readonly agent: Agent;
+  readonly addresses: Address[];
   readonly headers: Record<string, string>;
+  readonly turns = new Turns(CALLS_MAX);
+  /** `close` calls these. */
+  readonly onClose = new Set<() => void>();
+  /** `close` waits for these, so that the process leaves no session of a lock behind. */
+  readonly departures = new Set<Promise<void>>();
+  isClosed = false;
   /** The node that has answered last. */
-  preferred = "";
+  preferred?: Address;
+  readonly #connect: buildConnector.connector;
 
-  constructor(
-    readonly urls: string[],
-    tls: TlsFiles,
-    token?: string,
-  ) {
+  constructor(urls: string | string[], tls: TlsOptions, token = "", allowPlainToken = false) {
+    const listed = typeof urls === "string" ? urls.split(/[\s,]+/).filter(Boolean) : urls;
+    // Errors name the addresses, so those must have no password.
+    const isValid = (url: string): boolean =>
+      /^https?:\/\/[^@?#\s]+$/.test(url) && URL.canParse(url);
+    if (listed.length === 0 || !listed.every(isValid)) {
+      throw new TypeError("give each node as an address like https://h1:8400, without a user");
+    }
+    if (!/^[ -~]*$/.test(token)) throw new TypeError("the token must be one line of ASCII");
+    const parsed = listed.map((url) => new URL(url));
+    const exposed = parsed.find((url) => url.protocol === "http:" && !isLoopback(url));
+    if (token && exposed && !allowPlainToken) {
+      throw new TypeError(
+        `${exposed.origin} would get the token unencrypted: use https, or pass ` +
+          "allowPlainToken: true if the network encrypts it",
+      );
+    }
+    const distinct = new Set(parsed.map((url) => url.href.replace(/\/+$/, "")));
+    this.addresses = [...distinct].map((url) => {
+      const { origin } = new URL(url);
+      return { url, origin, prefix: url.slice(origin.length), idle: [] };
+    });
     this.headers = token ? { authorization: `Bearer ${token}` } : {};
-    this.agent = new Agent({
-      connect: { ...tls, timeout: CONNECT_MS },
-      connections: CONNECTIONS_MAX,
+    const hosts = parsed.map((url) => url.hostname).filter((host) => !host.startsWith("["));
+    const { lookup } = new Names(hosts);
+    const options = { ...tls, lookup, autoSelectFamily: true, timeout: CONNECT_MS };
+    const connect = buildConnector(options);
+    this.#connect = (target, callback) =>
+      connect(target, (...result) => {
+        // A TLS alert does not destroy the socket, so undici would only report the later close.
+        const [, socket] = result;
+        socket?.once("error", (error: Error) => socket.destroy(error));
+        callback(...result);
+      });
+  }
+
+  inOrder(): Address[] {
+    const first = this.preferred ? this.addresses.indexOf(this.preferred) : 0;
+    return [...this.addresses.slice(first), ...this.addresses.slice(0, first)];
+  }
+
+  checkIsOpen(): void {
+    if (this.isClosed) throw new Error("the client is closed");
+  }
+
+  async close(): Promise<void> {
+    this.isClosed = true;
+    for (const interrupt of this.onClose) interrupt();
+    const idle = this.addresses.flatMap((address) => address.idle.splice(0));
+    await Promise.all(idle.map((connection) => connection.destroy()));
+    while (this.departures.size > 0) await Promise.all(this.departures);
+  }
+
+  /** `close` waits until the returned function is called. */
+  delayClose(): () => void {
+    let end = (): void => undefined;
+    const departure = new Promise<void>((resolve) => (end = resolve));
+    this.departures.add(departure);
+    return () => {
+      this.departures.delete(departure);
+      end();
+    };
+  }
+
+  /** The caller must destroy it, or pass it to `keep`. */
+  newConnection({ origin }: Address): Connection {
+    return new Connection(origin, {
+      connect: this.#connect,
       keepAliveTimeout: IDLE_MS,
       keepAliveMaxTimeout: IDLE_MS,
       headersTimeout: 0,
@@ -63,59 +129,16 @@ export class Nodes {
     });
   }
 
-  inOrder(): string[] {
-    const first = Math.max(this.urls.indexOf(this.preferred), 0);
-    return [...this.urls.slice(first), ...this.urls.slice(0, first)];
-  }
-
-  checkIsOpen(): void {
-    if (this.agent.destroyed) throw new Error("the client is closed");
-  }
-
-  /** One attempt. It calls `onSent` before its first byte, and sends nothing after the signal. */
-  send(url: string, request: Request, signal: AbortSignal, onSent: () => void): Promise<Outcome> {
-    const headers = { ...this.headers };
-    if (request.body !== undefined) headers["content-type"] = "application/json";
-    if (request.key !== undefined) headers["idempotency-key"] = request.key;
-    const chunks: Buffer[] = [];
-    let isSent = false;
-    let status = 0;
-    return new Promise((resolve) => {
-      this.agent.dispatch(
-        { ...target(url, request.path), method: request.method, headers, body: request.body },
-        {
-          onRequestStart(controller) {
-            const abort = (): void => controller.abort(new Error("the call has ended"));
-            if (signal.aborted) return abort();
-            signal.addEventListener("abort", abort, { once: true });
-            isSent = true;
-            onSent();
-          },
-          onResponseStart(_, statusCode) {
-            status = statusCode;
-          },
-          onResponseData(_, chunk) {
-            chunks.push(chunk);
-          },
-          onResponseEnd() {
-            resolve(outcomeOf(status, Buffer.concat(chunks).toString()));
-          },
-          onResponseError(_, error) {
-            const isInvalid = "code" in error && error.code === "UND_ERR_INVALID_ARG";
-            const kind = isSent ? "died" : isInvalid ? "final" : "unsent";
-            const text = error.message || error.name;
-            resolve({ kind, text, status: isInvalid ? 400 : 0, code: "outcome_unknown" });
-          },
-        },
-      );
-    });
+  keep(address: Address, connection: Connection): void {
+    if (this.isClosed) void connection.destroy();
+    else address.idle.push(connection);
   }
 }
 
-/** The path stays as it is. A URL would resolve a name such as `..`. */
-export function target(url: string, path: string): { origin: string; path: string } {
-  const { origin, pathname } = new URL(url);
-  return { origin, path: pathname.replace(/\/$/, "") + path };
+/** A name as one part of a path, as the Python client writes it. A proxy might resolve `..`. */
+export function segment(name: string): string {
+  const escape = (sign: string): string => `%${sign.charCodeAt(0).toString(16).toUpperCase()}`;
+  return encodeURIComponent(name).replace(/[!'()*.]/g, escape);
 }
 
 export function withParameters(path: string, parameters: Parameters): string {
@@ -126,23 +149,6 @@ export function withParameters(path: string, parameters: Parameters): string {
   return query.size > 0 ? `${path}?${query.toString()}` : path;
 }
 
-export function outcomeOf(status: number, text: string): Outcome {
-  let body: unknown;
-  try {
-    body = decode(text);
-  } catch {
-    body = undefined;
-  }
-  if (status === 200 && body !== undefined) return { kind: "answer", body };
-  const { error, code } = (body ?? {}) as { error?: unknown; code?: string };
-  const isTemporary = [408, 429, 503].includes(status);
-  if (typeof error !== "string") {
-    // A proxy has answered. It may have passed the request on, and knows no other attempt.
-    const isFinal = status >= 300 && status < 500 && !isTemporary;
-    const kind = [502, 504].includes(status) ? "died" : isFinal ? "final" : "unknown";
-    const text = `status ${status} without an answer of a node`;
-    return { kind, text, status, code: "outcome_unknown" };
-  }
-  const kind = isTemporary ? "unsent" : status === 504 ? "unknown" : "final";
-  return { kind, text: error, status, code };
+function isLoopback({ hostname }: URL): boolean {
+  return /^(localhost|127(\.\d+){3}|\[::1\])$/.test(hostname);
 }

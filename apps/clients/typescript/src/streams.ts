@@ -1,11 +1,12 @@
-import { setTimeout as sleep } from "node:timers/promises";
-
 import { type EventSourceMessage, createParser } from "eventsource-parser";
+import type { Client as Connection } from "undici";
 
 import { PAUSE_MAX_MS } from "./calls.js";
 import { Rejected } from "./errors.js";
-import { type Nodes, type Parameters, outcomeOf, target, withParameters } from "./nodes.js";
+import { type Failure, failureOf, outcomeOf } from "./failures.js";
+import type { Address, Nodes } from "./nodes.js";
 import { type Lagged, decode } from "./values.js";
+import { Wakeup, onAbort } from "./waits.js";
 
 /** After this time, a silent node counts as failed. A node sends something every 2 s. */
 const SILENCE_MAX_MS = 5000;
@@ -13,82 +14,112 @@ const SILENCE_MAX_MS = 5000;
 const LASTING_STATUSES = [400, 401, 403, 404, 409];
 
 /**
- * Follows a stream of server-sent events from one node to the next. Yields the JSON of each event
- * once, or `Lagged` for one that no node can deliver. The signal ends it without an error.
+ * Follows a stream of server-sent events from one node to the next. Yields each event once, or
+ * `Lagged` for one that no node can deliver. The signal ends it without an error.
  */
-export async function* follow<T>(
+export async function* follow<Body, Item>(
   nodes: Nodes,
   path: string,
-  parameters: Parameters,
+  itemOf: (body: Body) => Item,
   signal?: AbortSignal,
-): AsyncGenerator<{ type: "data"; body: T } | Lagged> {
-  const urls = nodes.inOrder();
+): AsyncGenerator<Item | Lagged> {
+  const addresses = nodes.inOrder();
   const headers = { ...nodes.headers };
-  let failures = 0;
-  for (let turn = 0; !signal?.aborted; turn++) {
+  const interrupted = new Wakeup();
+  let connection: Connection | undefined;
+  const interrupt = (): void => {
+    void connection?.destroy();
+    interrupted.set();
+  };
+  const isOver = (): boolean => {
+    if (signal?.aborted) return true;
     nodes.checkIsOpen();
-    let reason = "the stream has ended";
-    try {
-      const response = await nodes.agent.request({
-        ...target(urls[turn % urls.length] as string, withParameters(path, parameters)),
-        method: "GET",
-        headers,
-        signal,
-        headersTimeout: SILENCE_MAX_MS,
-        bodyTimeout: SILENCE_MAX_MS,
-      });
-      if (response.statusCode !== 200) {
-        const failure = outcomeOf(response.statusCode, await response.body.text());
-        if (failure.kind !== "answer" && LASTING_STATUSES.includes(failure.status)) {
-          throw new Rejected(failure.text, failure.status, failure.code);
+    return false;
+  };
+  const forgetSignal = onAbort(signal, interrupt);
+  nodes.onClose.add(interrupt);
+  let failures = 0;
+  let denials = 0;
+  try {
+    for (let turn = 0; !isOver(); turn++) {
+      const address = addresses[turn % addresses.length] as Address;
+      let failure: Failure = { kind: "died", text: "the stream has ended", status: 0 };
+      connection = nodes.newConnection(address);
+      try {
+        const response = await connection.request({
+          path: address.prefix + path,
+          method: "GET",
+          headers,
+          headersTimeout: SILENCE_MAX_MS,
+          bodyTimeout: SILENCE_MAX_MS,
+        });
+        if (response.statusCode !== 200) {
+          const text = await response.body.text();
+          failure = outcomeOf(response.statusCode, response.headers, text, "") as Failure;
+        } else {
+          // The numbers of messages mean nothing in another cluster. The ids of `/v1/events` name
+          // their cluster, and continue there with `Lagged`.
+          const cluster = response.headers["cluster-id"];
+          if (path.includes("?follow") && cluster) headers["cluster-id"] = String(cluster);
+          let count = 0;
+          reading: for await (const events of eventsOf(response.body)) {
+            for (const { id, event, data } of events) {
+              if (isOver()) return;
+              if (id) headers["last-event-id"] = id;
+              if (event === "error") {
+                failure.text = (decode(data) as { error: string }).error;
+                if (id) yield { type: "lagged", reason: failure.text };
+                break reading;
+              }
+              // A node that cannot serve may still begin the stream.
+              if (++count > 1) failures = 0;
+              if (data !== "") yield decoded(data, itemOf);
+            }
+          }
         }
-        throw new Error(failure.kind === "answer" ? reason : failure.text);
+      } catch (error) {
+        failure = failureOf(error, true);
       }
-      // The numbers of messages mean nothing in another cluster.
-      if ("follow" in parameters) headers["cluster-id"] = String(response.headers["cluster-id"]);
-      let count = 0;
-      for await (const { id, event, data } of eventsOf(response.body)) {
-        if (id) headers["last-event-id"] = id;
-        if (event === "error") {
-          reason = (decode(data) as { error: string }).error;
-          if (id) yield { type: "lagged", reason };
-          break;
-        }
-        // A node that cannot serve may still begin the stream.
-        if (++count > 1) failures = 0;
-        if (data.trim() !== "") yield itemOf<T>(data);
+      void connection.destroy();
+      if (isOver()) return;
+      denials = failure.kind === "denied" ? denials + 1 : 0;
+      const isLasting = failure.kind === "final" && LASTING_STATUSES.includes(failure.status);
+      if (isLasting || denials === addresses.length) {
+        throw new Rejected(failure.text, failure.status, failure.code);
       }
-    } catch (error) {
-      if (error instanceof Rejected) throw error;
-      reason = String(error);
+      failures += 1;
+      if (failures === 2 * addresses.length) {
+        process.emitWarning(`a watch keeps changing its node: ${JSON.stringify(failure.text)}`);
+      }
+      const pause = Math.max(PAUSE_MAX_MS, failure.retryAfterMs ?? 0);
+      if (failures >= addresses.length) await interrupted.wait(pause);
     }
-    failures += 1;
-    if (failures === 2 * urls.length) {
-      process.emitWarning(`a watch keeps changing its node: ${JSON.stringify(reason)}`);
-    }
-    if (failures >= urls.length) await sleep(PAUSE_MAX_MS, null, { signal }).catch(() => null);
+  } finally {
+    forgetSignal();
+    nodes.onClose.delete(interrupt);
+    void connection?.destroy();
   }
 }
 
-function itemOf<T>(json: string): { type: "data"; body: T } | Lagged {
+function decoded<Body, Item>(json: string, itemOf: (body: Body) => Item): Item | Lagged {
   try {
-    return { type: "data", body: decode(json) as T };
+    return itemOf(decode(json) as Body);
   } catch (error) {
     return { type: "lagged", reason: `an event cannot be decoded: ${String(error)}` };
   }
 }
 
-async function* eventsOf(body: AsyncIterable<Uint8Array>): AsyncGenerator<EventSourceMessage> {
+async function* eventsOf(body: AsyncIterable<Uint8Array>): AsyncGenerator<EventSourceMessage[]> {
   const events: EventSourceMessage[] = [];
   const parser = createParser({ onEvent: (event) => events.push(event) });
   const decoder = new TextDecoder();
-  let isAtLineStart = true;
+  let isAtLineStart = false;
   for await (const chunk of body) {
-    for (const part of decoder.decode(chunk, { stream: true }).split(/(?<=\n)/)) {
-      // The library skips an event without data, but its id is the position of a quiet stream.
-      parser.feed(isAtLineStart && part === "\n" ? "data:\n\n" : part);
-      isAtLineStart = part.endsWith("\n");
-    }
-    yield* events.splice(0);
+    const text = decoder.decode(chunk, { stream: true });
+    // The library skips an event without data, but its id is the position of a quiet stream.
+    if (isAtLineStart && text.startsWith("\n")) parser.feed("data:\n");
+    parser.feed(text.replaceAll("\n\n", "\ndata:\n\n"));
+    isAtLineStart = text.endsWith("\n");
+    yield events.splice(0);
   }
 }

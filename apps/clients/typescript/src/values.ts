@@ -1,4 +1,6 @@
-import { isInteger, parse, stringify } from "lossless-json";
+import { types } from "node:util";
+
+import { isInteger, parse } from "lossless-json";
 
 /** In the JSON of a service, an integer above 2^53 is a `bigint`. */
 export type Integer = number | bigint;
@@ -39,24 +41,60 @@ export interface Lagged {
 }
 
 export function decode(json: string): unknown {
+  // The built-in parser is far faster, and exact up to 2^53.
+  const value: unknown = JSON.parse(json);
+  if (!hasLargeNumber(value)) return value;
   const exact = (digits: string): Integer =>
     isInteger(digits) && !Number.isSafeInteger(Number(digits)) ? BigInt(digits) : Number(digits);
-  // The built-in parser is faster, and exact up to 15 digits.
-  if (!/\d{16}/.test(json)) return JSON.parse(json);
   return parse(json, null, { parseNumber: exact, onDuplicateKey: ({ newValue }) => newValue });
 }
 
-export function encode(value: unknown): string {
-  return stringify(value, (_, part) => withoutLoss(part)) ?? "null";
+/**
+ * A node recognises a repeat by its bytes, so equal commands must have equal ones: `sorted` writes
+ * the same as the Python client.
+ */
+export function encode(value: unknown, order: "sorted" | "as given"): string {
+  return textOf(value, order === "sorted") ?? "null";
 }
 
-function withoutLoss(value: unknown): unknown {
+function hasLargeNumber(value: unknown): boolean {
+  if (typeof value === "number") return Math.abs(value) > Number.MAX_SAFE_INTEGER;
+  if (typeof value !== "object" || value === null) return false;
+  return (Array.isArray(value) ? value : Object.values(value)).some(hasLargeNumber);
+}
+
+/** Like `JSON.stringify`, it returns nothing for a value that an object omits. */
+function textOf(value: unknown, sorts: boolean): string | undefined {
+  if (typeof value === "bigint") return String(value);
+  if (typeof value === "number") {
+    if (!Number.isFinite(value)) throw new TypeError(`JSON has no ${value}`);
+    // The shortest digits of such a number are another integer. Larger ones get an exponent.
+    const magnitude = Math.abs(value);
+    return String(magnitude > Number.MAX_SAFE_INTEGER && magnitude < 1e21 ? BigInt(value) : value);
+  }
+  if (typeof value !== "object" || value === null) return JSON.stringify(value);
   if (value instanceof Map || value instanceof Set) {
     throw new TypeError("JSON has no Map or Set: pass an object or an array");
   }
-  if (typeof value !== "number") return value;
-  if (!Number.isFinite(value)) throw new TypeError(`JSON has no ${value}`);
-  // The shortest digits of such a number are another integer. Larger ones get an exponent.
-  const magnitude = Math.abs(value);
-  return magnitude > Number.MAX_SAFE_INTEGER && magnitude < 1e21 ? BigInt(value) : value;
+  if (Array.isArray(value)) {
+    return `[${Array.from(value, (item) => textOf(item, sorts) ?? "null").join()}]`;
+  }
+  if (types.isBoxedPrimitive(value)) return textOf(value.valueOf(), sorts);
+  const fields = value as Record<string, unknown> & { toJSON?: () => unknown };
+  if (typeof fields.toJSON === "function") return textOf(fields.toJSON(), sorts);
+  const names = Object.keys(fields);
+  if (sorts) names.sort(byCodePoints);
+  const texts = [];
+  for (const name of names) {
+    const text = textOf(fields[name], sorts);
+    if (text !== undefined) texts.push(`${JSON.stringify(name)}:${text}`);
+  }
+  return `{${texts.join()}}`;
+}
+
+/** The operator `<` would sort an emoji before U+FFFD. */
+function byCodePoints(left: string, right: string): number {
+  let place = 0;
+  while (place < left.length && left[place] === right[place]) place += 1;
+  return (left.codePointAt(place) ?? -1) - (right.codePointAt(place) ?? -1);
 }
