@@ -27,7 +27,11 @@ class Clusters(BridgedSite):
         self.bridge.shell(f"""cd {self.folder}
             {programs}/lock init --nodes {self.peers('lock')} --dir locks
             cp -r locks/client alice
+            {' '.join(self.command('lock'))} certs new client former
+            serial=$(openssl x509 -noout -serial -in locks/former/cert.pem | cut -d= -f2)
+            {' '.join(self.command('lock'))} certs revoke $serial
             {' '.join(self.command('counter'))} certs new client bob""")
+        self.revoked = str(self.folder / "locks/former")
         self.line = (self.folder / "bob/credential").read_text()
         self.credentials = {"counter": self.line, "chat": str(self.folder / "bob"),
                             "lock": str(self.folder / "alice")}

@@ -1,7 +1,9 @@
 // Lets the scenarios call the TypeScript client. Each line of stdin is a request, and runs at once.
 // Its arguments and options have the names and units of the Python client.
 
+import { lookup } from "node:dns/promises";
 import { appendFileSync } from "node:fs";
+import { readFile } from "node:fs/promises";
 import process from "node:process";
 import { createInterface } from "node:readline";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -10,16 +12,39 @@ import { parse, stringify } from "lossless-json";
 import { Client } from "paxos-client";
 
 const clients = new Map();
+let lastLock;
+
+const ofProcess = {
+  is_last_lock_lost() {
+    const wasAborted = lastLock.signal.aborted;
+    try {
+      lastLock.check();
+      return false;
+    } catch {
+      return wasAborted;
+    }
+  },
+  async fill_pools(pipe) {
+    // Earlier lookups get their threads first.
+    await lookup("localhost");
+    for (let thread = 0; thread < 40; thread++) void readFile(pipe);
+  },
+  move_date(seconds) {
+    const now = Date.now;
+    Date.now = () => now() + seconds * 1000;
+  },
+};
 
 function send(fields) {
   process.stdout.write(`${stringify(fields)}\n`);
 }
 
-function optionsOf({ timeout, ttl, wait, if_value, ...others }) {
+function optionsOf({ timeout, ttl, wait, if_value, allow_plain_token, ...others }) {
   const milliseconds = (seconds) => (seconds === undefined ? undefined : seconds * 1000);
   const times = { timeoutMs: timeout, ttlMs: ttl, waitMs: wait };
   const converted = Object.entries(times).map(([name, seconds]) => [name, milliseconds(seconds)]);
-  return { ...others, ...Object.fromEntries(converted), ifValue: if_value };
+  const renamed = { ifValue: if_value, allowPlainToken: allow_plain_token };
+  return { ...others, ...Object.fromEntries(converted), ...renamed };
 }
 
 async function run(request) {
@@ -28,9 +53,13 @@ async function run(request) {
     clients.set(request.client, new Client(request.arguments[0], options));
     return null;
   }
+  if (request.method in ofProcess) {
+    return (await ofProcess[request.method](...request.arguments)) ?? null;
+  }
   const client = clients.get(request.client);
   const target = request.of ? client[request.of[0]](request.of[1]) : client;
-  const work = async ({ token, signal }) => {
+  const work = async (lock) => {
+    const { token, signal } = (lastLock = lock);
     appendFileSync(request.log, `enter ${token}\n`);
     try {
       return await sleep(request.seconds * 1000, token, { signal });

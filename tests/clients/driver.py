@@ -7,13 +7,16 @@ import asyncio
 import dataclasses
 import inspect
 import json
+import os
 import sys
 import threading
+import time
 
 import paxos_client
 
 IS_BLOCKING = sys.argv[1] == "blocking"
 CLIENTS = {}
+LOCKS = []
 OUTPUT = threading.Lock()
 
 
@@ -23,6 +26,7 @@ def send(**fields):
 
 
 def note(request, word, lock):
+    LOCKS.append(lock)
     with open(request["log"], "a") as log:
         log.write(f"{word} {lock.token}\n")
 
@@ -71,10 +75,26 @@ def connect(request):
     CLIENTS[request["client"]] = kind(*request["arguments"], **request["options"])
 
 
+def fill_pools(loop, pipe):
+    for _ in range(0 if IS_BLOCKING else 40):
+        loop.call_soon_threadsafe(loop.run_in_executor, None, open, pipe)
+
+
+def move_date(seconds):
+    now = time.time
+    time.time = lambda: now() + seconds
+
+
 def serve(request, loop):
     try:
         if request["method"] == "connect":
             result = connect(request)
+        elif request["method"] == "is_last_lock_lost":
+            result = LOCKS[-1].lost and LOCKS[-1].wait_for_loss()
+        elif request["method"] == "fill_pools":
+            result = fill_pools(loop, *request["arguments"])
+        elif request["method"] == "move_date":
+            result = move_date(*request["arguments"])
         elif IS_BLOCKING:
             result = run_blocking(request)
         else:
@@ -90,6 +110,11 @@ def main():
     threading.Thread(target=loop.run_forever, daemon=True).start()
     for line in sys.stdin:
         threading.Thread(target=serve, args=[json.loads(line), loop], daemon=True).start()
+    os._exit(0)
 
 
-main()
+if IS_BLOCKING:
+    # At the end of the main thread, Python shuts all executors down.
+    threading.Thread(target=main).start()
+else:
+    main()

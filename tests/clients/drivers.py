@@ -23,17 +23,22 @@ class CallFailed(Failed):
         self.name, self.key = answer["error"], answer.get("key")
 
 
+def expect(found, expected):
+    require(found == expected, f"{found!r} instead of {expected!r}")
+
+
 def shell(script, folder):
     done = subprocess.run(["sh", "-ec", script], cwd=folder, capture_output=True, text=True)
     require(done.returncode == 0, f"{script}\n{done.stdout}{done.stderr}")
 
 
-def install_python(folder):
-    """Returns the interpreter of a new environment with the client."""
+def install_python(folder, *libraries):
+    """Returns the interpreter of a new environment with the client and these libraries."""
     pip = f"{sys.executable} -m pip --disable-pip-version-check -q"
     shell(f"""{pip} wheel --no-deps --wheel-dir wheels '{SOURCES}/python'
               {sys.executable} -m venv --without-pip python
-              {pip} --python python/bin/python install --no-compile wheels/*.whl""", folder)
+              {pip} --python python/bin/python install wheels/*.whl {" ".join(libraries)}""",
+          folder)
     return folder / "python/bin/python"
 
 

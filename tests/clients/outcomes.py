@@ -1,12 +1,10 @@
 """What a client concludes from each kind of failure. The nodes are scripted servers."""
 
-import json
-import threading
 from contextlib import ExitStack
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 from drivers import CallFailed
 from nodes import free_addresses, require
+from stand_ins import StandIn
 
 ANSWERS = {
     "ok": (200, {"reply": 7, "answer": 7, "slot": 1}),
@@ -20,6 +18,10 @@ ANSWERS = {
     "suspects": (500, {"error": "two deaths", "code": "suspected"}),
     "proxy denies": (403, "forbidden"),
     "proxy loses": (502, "bad gateway"),
+    "proxy gives up": (504, "gateway timeout"),
+    "other server": (200, {"status": "ok"}),
+    "key reused": (422, {"error": "other bytes", "code": "key_reused"}),
+    "old key reused": (400, {"error": "this idempotency key was used for another command"}),
     "proxy": (503, "no server is available"),
 }
 # The method, the nodes, the result, and the nodes that must never get the request. A node that
@@ -37,6 +39,10 @@ CASES = [
     ("command", ["cannot read", "ok"], "Rejected", [1]),
     ("command", ["paused", "cannot read"], "OutcomeUnknown", []),
     ("command", ["dies", "proxy denies"], "OutcomeUnknown", []),
+    ("command", ["other server"], "OutcomeUnknown", []),
+    ("command", ["key reused", "ok"], "OutcomeUnknown", [1]),
+    ("command", ["old key reused", "ok"], "OutcomeUnknown", [1]),
+    ("query", ["proxy gives up", "dies", "ok"], "Unavailable", [2]),
     ("query", ["proxy loses", "proxy loses", "ok"], "Suspected", [2]),
     ("query", ["dies", "dies", "ok"], "Suspected", [2]),
     ("query", ["suspects", "ok"], "Suspected", [1]),
@@ -46,52 +52,30 @@ CASES = [
 ]
 
 
-class ScriptedNode(BaseHTTPRequestHandler):
-    def do_GET(self):
-        if self.server.behaviour == "paused":
-            self.server.ended.wait()
-        elif self.path != "/livez":
-            self.answer(404, {"error": "there is no stream"})
-        else:
-            self.answer(200, {"status": "ok"})
-
-    def do_POST(self):
-        self.rfile.read(int(self.headers["Content-Length"]))
-        self.server.keys.append(self.headers["Idempotency-Key"])
-        if self.server.behaviour in ("hangs", "paused"):
-            self.server.ended.wait()
-        elif self.server.behaviour != "dies":
-            self.answer(*ANSWERS[self.server.behaviour])
-
-    def answer(self, status, body):
-        text = (body if isinstance(body, str) else json.dumps(body)).encode()
-        self.send_response(status)
-        self.send_header("Content-Length", str(len(text)))
-        self.send_header("Connection", "close")
-        self.end_headers()
-        self.wfile.write(text)
-
-    def log_message(self, *_):
-        pass
+def behave(exchange, behaviour):
+    exchange.close_connection = True
+    if behaviour == "paused" or (behaviour == "hangs" and exchange.command == "POST"):
+        exchange.hang()
+    elif exchange.path == "/livez":
+        exchange.answer(200, {"status": "ok"}, [("Connection", "close")])
+    elif exchange.command == "GET":
+        exchange.answer(404, {"error": "there is no stream"}, [("Connection", "close")])
+    elif behaviour != "dies":
+        exchange.answer(*ANSWERS[behaviour], [("Connection", "close")])
 
 
 def start(stack, behaviour):
-    """Returns the URL of a node, and the list that gets the key of each request."""
+    """Returns the URL of a node, and a function that lists the key of each request."""
     if behaviour == "down":
-        return f"http://{free_addresses(1)[0]}", []
-    server = ThreadingHTTPServer(("127.0.0.1", 0), ScriptedNode)
-    server.behaviour, server.keys, server.ended = behaviour, [], threading.Event()
-    stack.enter_context(server)
-    threading.Thread(target=server.serve_forever, daemon=True).start()
-    stack.callback(server.shutdown)
-    stack.callback(server.ended.set)
-    return f"http://127.0.0.1:{server.server_port}", server.keys
+        return f"http://{free_addresses(1)[0]}", list
+    node = stack.enter_context(StandIn(lambda exchange: behave(exchange, behaviour)))
+    return node.url, node.keys
 
 
 def check_case(driver, case):
     method, behaviours, expected, spared = case
     with ExitStack() as stack:
-        urls, keys = zip(*(start(stack, behaviour) for behaviour in behaviours), strict=True)
+        urls, lists = zip(*(start(stack, behaviour) for behaviour in behaviours), strict=True)
         # Only these results wait for the timeout.
         timeout = 5 if expected in ("Unavailable", "OutcomeUnknown") else 60
         client = driver.connect(urls, timeout=timeout)
@@ -99,12 +83,28 @@ def check_case(driver, case):
             found, key = client.call(method, None), None
         except CallFailed as failed:
             found, key = failed.name, failed.key
+        keys = [listed() for listed in lists]
         name = f"{driver.name}, {method} at {behaviours}"
         require(found == expected, f"{name}: {found} instead of {expected}")
         require(not any(keys[node] for node in spared), f"{name}: the nodes have got {keys}")
         used = {one for of_node in keys for one in of_node}
         require(len(used) == 1 and (None in used) == (method == "query"), f"{name}: {keys}")
         require(key is None or used == {key}, f"{name}: the error has the key {key}")
+
+
+def check_death_with_a_get(driver):
+    """An HTTP library may repeat a GET by itself, and so hide the death of its node."""
+    def dies(exchange):
+        if exchange.path == "/livez" or exchange.command == "POST":
+            return exchange.answer()
+        exchange.close_connection = True
+
+    with StandIn(dies) as first, StandIn(dies) as second:
+        client = driver.connect([first.url, second.url])
+        client.call("command", None)
+        failed = client.of("counter", "a").error("get")
+        counts = [len(node.got("GET", "/v1")) for node in (first, second)]
+        require((failed.name, counts) == ("Suspected", [1, 1]), f"{driver.name}: {failed} {counts}")
 
 
 def check_own_key(driver):
@@ -119,9 +119,10 @@ def check_own_key(driver):
 def check_unanswered_lock(driver, log):
     """A second key would open a second session, which would wait behind the first one."""
     with ExitStack() as stack:
-        url, keys = start(stack, "unknown")
+        url, listed = start(stack, "unknown")
         held = driver.connect(url, timeout=0.5).hold("door", log, 0, wait=2, ttl=1)
         require(held.exception(60).name == "Unavailable", f"{driver.name}: {held}")
+        keys = listed()
         require(len(keys) > 1 and len(set(keys)) == 1, f"{driver.name} has used the keys {keys}")
 
 

@@ -1,0 +1,156 @@
+"""What a client sends, to whom it sends it, and how it reads streams.
+
+Each check gets a `Workplace` and a driver of its own.
+"""
+
+import base64
+import json
+import random
+import re
+import ssl
+import urllib.request
+from itertools import pairwise
+
+from drivers import CallFailed, expect
+from nodes import output_of, require, until
+from stand_ins import StandIn
+
+REFUSALS = ("ValueError", "TypeError")
+
+
+def check_addresses(_, driver):
+    """The constructor connects to nothing."""
+    client = driver.connect("http://127.0.0.1:1")
+    for typo in ("http://127.0.0.1:84o0", "http://127.0.0.1:84000", "http://:1", "http://[::1"):
+        require(client.error("connect", ["http://127.0.0.1:1", typo]).name in REFUSALS, typo)
+    for host in ("0.0.0.0", "[::]"):
+        urls = ["https://127.0.0.1:1", f"http://{host}:1"]
+        error = client.error("connect", urls, token="hunter2")
+        require(error.name in REFUSALS and "unencrypted" in str(error), str(error))
+        driver.connect(urls, token="hunter2", allow_plain_token=True)
+        driver.connect(urls)
+    driver.connect("http://localhost:1,http://127.0.0.2:1,http://[::1]:1", token="hunter2")
+
+
+def check_equal_bytes(_, driver):
+    value = {"b": [1, 2.5, None, True, 2**64 - 1], "\U0001f600": {"2": "é\n\x01\"", "10": {}},
+             "\ufffd": "\u2028", "a": ""}
+    wanted = ('{"a":"","b":[1,2.5,null,true,18446744073709551615],"\ufffd":"\u2028",'
+              '"\U0001f600":{"10":{},"2":"é\\n\\u0001\\""}}').encode()
+    with StandIn() as node:
+        client = driver.connect(node.url)
+        for form in (value, dict(reversed(value.items()))):
+            client.call("command", form)
+        client.of("counter", "a.b (é)!*'~").call("incr", 1)
+        expect({body for *_, body in node.got("POST", "/v1/command")}, {wanted})
+        expect(node.requests[-1][1], "/v1/counters/a%2Eb%20%28%C3%A9%29%21%2A%27~/incr")
+
+
+def check_repeats(place, driver):
+    """Also with the keys of a client of release 0.5.0, which has sent these bytes."""
+    url, name = f"http://{place.counter.http[1]}", f"repeats.{driver.name}"
+    client, command = driver.connect(url), {"Incr": {"name": name, "by": 1}}
+    is_python = driver.name != "typescript"
+    separators = None if is_python else (",", ":")
+    old = {"/v1/command": command,
+           f"/v1/counters/{name.replace('.', '%2E') if is_python else name}/incr": {"by": 1}}
+    for number, (path, body) in enumerate(old.items()):
+        headers = {"Content-Type": "application/json", "Idempotency-Key": f"{name}{number}"}
+        request = urllib.request.Request(
+            url + path, json.dumps(body, separators=separators).encode(), headers)
+        urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request).close()
+    expect(client.call("command", command, key=f"{name}0"), {"Ok": 1})
+    expect(client.of("counter", name).call("incr", 1, key=f"{name}1"), 2)
+
+    for form in (command, {"Incr": {"by": 1, "name": name}}):
+        expect(client.call("command", form, key=name), {"Ok": 3})
+    failed = client.error("command", {"Incr": {"name": name, "by": 2}}, key=name)
+    expect((failed.name, failed.key), ("OutcomeUnknown", name))
+    expect(client.of("counter", name).call("get"), 3)
+
+
+def check_retry_after(_, driver):
+    for value in ("3600", "Fri, 31 Dec 2100 23:59:59 GMT"):
+        def script(exchange, value=value):
+            exchange.answer(429, {"error": "busy"}, [("Retry-After", value)])
+
+        with StandIn(script) as busy, StandIn() as free:
+            expect(driver.connect(busy.url).error("command", None, timeout=5).name, "Unavailable")
+            expect(len(busy.requests), 1)
+            expect(driver.connect([busy.url, free.url]).call("command", None), 7)
+
+
+def check_streams(_, driver):
+    """A stream arrives in random chunks, breaks at a random byte, and has no `Cluster-Id`."""
+    chance = random.Random(1)
+    texts = ["".join(chance.choices("a: \n\u2028é\U0001f600", k=chance.randrange(20)))
+             for _ in range(200)]
+
+    def script(exchange):
+        # Odd ids have no content, like those of a quiet stream.
+        blocks = []
+        for number in range(int(exchange.headers.get("Last-Event-ID", -1)) + 1, 2 * len(texts)):
+            body = {"seq": number, "author": "", "text": texts[number // 2], "said_at": "2030"}
+            data = "" if number % 2 else f"data: {json.dumps(body, ensure_ascii=False)}\n"
+            blocks.append(f"id: {number}\n{data}\n" + chance.choice(["", ":\n\n"]))
+        whole = "".join(blocks).encode()[:chance.randrange(3000, 6000)]
+        cuts = sorted({0, len(whole), *(chance.randrange(len(whole) + 1) for _ in range(500))})
+        exchange.stream(*(whole[start:end] for start, end in pairwise(cuts)), b"")
+
+    with StandIn(script) as node:
+        messages = driver.connect(node.url).of("chat", "tea").stream("follow")
+        until("all messages arrive", lambda: len(messages) >= len(texts))
+        expect([message.get("text") for message in messages], texts)
+        last = str(2 * len(texts) - 1)
+        until("it resumes after the last id", lambda: node.requests[-1][2]["Last-Event-ID"] == last)
+        expect({headers["Cluster-Id"] for _, _, headers, _ in node.requests}, {None})
+
+
+def serial_of(folder):
+    line = ["openssl", "x509", "-noout", "-serial", "-in", folder / "cert.pem"]
+    return output_of(line, "openssl").partition("=")[2].lower()
+
+
+def check_revoked_node(place, driver):
+    """The other authority has no list, which must not matter."""
+    own, other = place.new_file(), place.new_file()
+    for folder in (own, other):
+        output_of([place.counter.binary, "init", "--dir", folder, "--nodes",
+                   "127.0.0.1:1,127.0.0.1:2,127.0.0.1:3"], "init")
+    output_of([place.counter.binary, "certs", "revoke", serial_of(own / "node-1"), "--cluster",
+               own / "cluster.toml"], "certs revoke")
+    for folder in (own / "node-1", own / "node-2", other / "node-1"):
+        tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        tls.load_cert_chain(folder / "cert.pem", folder / "key.pem")
+        with StandIn(tls=tls) as node:
+            client = driver.connect(node.url, credential=str(own / "client"),
+                                    ca=str(other / "client/ca.pem"))
+            if folder != own / "node-1":
+                expect(client.call("command", None), 7)
+                continue
+            with_token = driver.connect(node.url, token="a", ca=str(own / "client/ca.pem"))
+            for refusing in (client, with_token):
+                failed = refusing.error("command", None, timeout=5)
+                require(failed.name == "Unavailable" and "revoked" in str(failed), str(failed))
+            expect(node.requests, [])
+    check_damaged_lists(driver, own / "client/ca.pem")
+
+
+def check_damaged_lists(driver, file):
+    """A cut list is refused. One with a changed byte is refused or read, without another error."""
+    chance, whole = random.Random(1), file.read_text()
+    text = re.search(r"BEGIN X509 CRL-----\n([^-]*)", whole)[1]
+    der = base64.b64decode(text)
+    for _ in range(100):
+        place = chance.randrange(1, len(der))
+        for damaged in (der[:place], der[:place] + chance.randbytes(1) + der[place + 1:]):
+            file.write_text(whole.replace(text, base64.encodebytes(damaged).decode()))
+            try:
+                driver.connect("https://127.0.0.1:1", ca=str(file))
+                require(len(damaged) == len(der), f"a list of {place} bytes is accepted")
+            except CallFailed as failed:
+                require(failed.name in (*REFUSALS, "SSLError", "Error"), str(failed))
+
+
+CHECKS = [check_addresses, check_equal_bytes, check_repeats, check_retry_after, check_streams,
+          check_revoked_node]

@@ -1,0 +1,176 @@
+"""Where a client meets its program: loads, pools, clocks, cancellations and `close`.
+
+Each check gets a `Workplace` and a driver of its own.
+"""
+
+import json
+import os
+import threading
+import urllib.request
+
+from drivers import PATIENCE, expect
+from nodes import require, until
+from stand_ins import Relay, StandIn
+from under_faults import check_turns
+
+WAITERS = 200
+
+
+def ask(cluster, method, path, body=None):
+    request = urllib.request.Request(f"http://{cluster.http[1]}{path}", method=method,
+                                     headers={"Content-Type": "application/json"},
+                                     data=body and json.dumps(body).encode())
+    with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request) as answer:
+        return json.load(answer)
+
+
+def check_end_of_a_block(place, driver):
+    """Work that outlives the block must stop before the release is sent."""
+    may_answer = threading.Event()
+
+    def script(exchange):
+        if exchange.command == "DELETE":
+            may_answer.wait()
+        exchange.answer()
+
+    with StandIn(script) as node:
+        client = driver.connect(node.url)
+        held = client.hold("door", place.new_file(), 0, ttl=600)
+        until("the release arrives", lambda: node.got("DELETE"))
+        is_lost = client.call("is_last_lock_lost")
+        may_answer.set()
+        expect(is_lost, True)
+        expect(held.result(PATIENCE), 1)
+
+
+def check_busy_pools(place, driver):
+    """A new connection needs no thread of the program, also at a failover to another name."""
+    def dies(exchange):
+        exchange.close_connection = True
+
+    with StandIn(dies) as first, StandIn() as second:
+        client = driver.connect([first.url, second.url.replace("127.0.0.1", "localhost")])
+        pipe = place.new_file()
+        os.mkfifo(pipe)
+        client.call("fill_pools", str(pipe))
+        expect(client.call("command", None), 7)
+
+
+def check_burst(place, driver):
+    """Most commands of a burst wait in the client, and renewals pass them."""
+    may_answer = threading.Event()
+
+    def script(exchange):
+        if exchange.path == "/v1/command":
+            may_answer.wait()
+        exchange.answer()
+
+    with StandIn(script) as node:
+        client, log = driver.connect(node.url, timeout=PATIENCE), place.new_file()
+        client.hold("door", log, 3600, ttl=3600)
+        until("the lock is held", log.exists)
+        commands = [client.begin("command", [number], {})[0] for number in range(1000)]
+        until("the first commands arrive", lambda: len(set(node.keys("/v1/command"))) >= 256)
+        expect(client.error("command", None, timeout=0.1).name, "Unavailable")
+        client.call("move_date", 1000)
+        until("a renewal arrives", lambda: len(node.got("POST", "/v1/locks")) > 1)
+        arrived = len(set(node.keys("/v1/command")))
+        may_answer.set()
+        expect(arrived, 256)
+        expect({command.result(PATIENCE) for command in commands}, {7})
+
+
+def check_requests_of_waiters(place, driver):
+    """Within this ttl, only an event can tell a waiter that its turn has come."""
+    relay = Relay(place.lock.http[1])
+    client = driver.connect(relay.url, timeout=PATIENCE)
+    log = place.new_file()
+    path = f"/v1/locks/{log.name}"
+    first = ask(place.lock, "POST", path, {"ttl": 3600})["session"]
+    turns = []
+    # All at once would make the node slow, so that calls would get further attempts.
+    for count in range(5, WAITERS + 1, 5):
+        turns += [client.hold(log.name, log, 0, ttl=3600) for _ in range(5)]
+        until("they wait", lambda count=count: ask(place.lock, "GET", path)["waiting"] == count)
+    ask(place.lock, "DELETE", f"/v1/sessions/{first}")
+    for turn in turns:
+        turn.result(PATIENCE)
+    expect(len(check_turns(log)), WAITERS)
+    require(len(relay.requests) <= 5 * WAITERS, f"{len(relay.requests)} requests")
+    return f"{len(relay.requests) / WAITERS:.1f} requests per turn"
+
+
+def check_close_with_locks(place, driver):
+    """`close` returns after the waiter has left. The holder leaves once its block has ended."""
+    client, log = driver.connect(f"http://{place.lock.http[1]}"), place.new_file()
+    path = f"/v1/locks/{log.name}"
+    first = ask(place.lock, "POST", path, {"ttl": 3600})["session"]
+    waiting = client.hold(log.name, log, 0, ttl=3600)
+    until("it waits", lambda: ask(place.lock, "GET", path)["waiting"])
+    client.call("close")
+    expect(ask(place.lock, "GET", path)["waiting"], 0)
+    require("closed" in str(waiting.exception(PATIENCE)), f"the wait ends with {waiting}")
+
+    ask(place.lock, "DELETE", f"/v1/sessions/{first}")
+    client = driver.connect(f"http://{place.lock.http[1]}")
+    held = client.hold(log.name, log, 3600, ttl=3600)
+    until("the lock is held", log.exists)
+    client.call("close")
+    expect(held.exception(PATIENCE).name, "LockLost")
+    expect(ask(place.lock, "GET", path)["holding"], 0)
+
+
+def check_close_with_calls(_, driver):
+    def script(exchange):
+        if exchange.command == "GET":
+            exchange.stream(b'id: 1\ndata: {"topic":"a","slot":1,"event":1}\n\n')
+        exchange.hang()
+
+    with StandIn(script) as node:
+        client = driver.connect(node.url, timeout=3600)
+        command, query = (client.begin(method, [None], {})[0] for method in ("command", "query"))
+        watch, events = client.begin("watch", [], {})
+        until("all arrive", lambda: events and node.keys("/v1/command") and node.keys("/v1/query"))
+        client.call("close")
+        failed = command.exception(PATIENCE)
+        expect((failed.name, failed.key), ("OutcomeUnknown", node.keys("/v1/command")[0]))
+        for error in (query.exception(PATIENCE), watch.exception(PATIENCE),
+                      client.error("command", None)):
+            require("the client is closed" in str(error), f"a call ends with {error}")
+
+
+def check_one_address(place, driver):
+    """The machine behind all open connections fails silently, and new ones reach another."""
+    silent, together = set(), threading.Barrier(4)
+
+    def script(exchange):
+        if exchange.client_address in silent:
+            return exchange.hang()
+        if exchange.body == b'"opens"':
+            silent.add(exchange.client_address)
+            together.wait()
+        exchange.answer()
+
+    with StandIn(script) as node:
+        for method in ("command", "query", "lock"):
+            client = driver.connect(node.url, timeout=30)
+            for opening in [client.begin("command", ["opens"], {})[0] for _ in range(4)]:
+                opening.result(PATIENCE)
+            if method == "lock":
+                expect(client.hold("door", place.new_file(), 0, wait=30).result(PATIENCE), 1)
+            else:
+                expect(client.call(method, None), 7)
+
+
+def check_suspension(place, driver):
+    """The date moves, and the timers do not. The next renewal is due in 12 minutes."""
+    with StandIn() as node:
+        client, log = driver.connect(node.url), place.new_file()
+        held = client.hold("door", log, 3600, ttl=3600)
+        until("the lock is held", log.exists)
+        client.call("move_date", 7200)
+        expect(held.exception(PATIENCE).name, "LockLost")
+
+
+CHECKS = [check_end_of_a_block, check_busy_pools, check_burst, check_requests_of_waiters,
+          check_close_with_locks, check_close_with_calls, check_one_address, check_suspension]
