@@ -51,8 +51,12 @@ mod tests {
 
     proptest::proptest! {
         #[test]
-        fn an_integer_beside_any_text_is_never_changed(text in r#"["\\0-9a-]{0,30}"#, integer: i128, shift in 0..128) {
-            let integer = integer >> shift;
+        fn an_integer_beside_any_text_is_never_changed(
+            text in r#"["\\0-9a-]{0,30}"#,
+            bits: i128,
+            shift in 0..128_u32,
+        ) {
+            let integer: i128 = bits >> shift;
             let json = serde_json::to_string(&(&text, integer)).unwrap();
             match parse_json::<(String, Value)>("pair", &json) {
                 Ok((read, Value::Number(number))) => {

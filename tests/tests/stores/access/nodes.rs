@@ -209,7 +209,8 @@ impl Nodes {
     }
 
     fn builder<S: StateMachine>(&self, node: u64) -> NodeBuilder<S> {
-        let node = Node::<S>::builder(self.path("cluster.toml"), NodeId(node)).routes(ROUTES);
+        let node = Node::<S>::builder(self.path("cluster.toml"), NodeId(node));
+        let node = node.allow_volatile_data().routes(ROUTES);
         if self.is_plain {
             node.http(([127, 0, 0, 1], 0).into())
         } else {

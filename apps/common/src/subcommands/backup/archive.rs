@@ -1,14 +1,13 @@
 //! A backup as a tar archive: that of `backup`, or what `tar` makes of the folder of a backup.
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::{self, BufReader, ErrorKind, Read, Write};
 use std::ops::Range;
-use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use flate2::read::MultiGzDecoder;
-use paxos_actors::internal::{BackupManifest, MANIFEST, STATE, Spool};
+use paxos_actors::internal::{BackupManifest, MANIFEST, STATE, Spool, private_folder};
 use paxos_actors::log::Staging;
 use tempfile::TempDir;
 
@@ -177,12 +176,6 @@ fn decompressed<'a>(mut from: impl Read + 'a) -> io::Result<(Box<dyn Read + 'a>,
     let is_gzip = start == GZIP;
     let whole = io::Cursor::new(start).chain(from);
     Ok((if is_gzip { Box::new(MultiGzDecoder::new(whole)) } else { Box::new(whole) }, is_gzip))
-}
-
-/// A temporary folder that other users cannot read.
-pub(super) fn private_folder(near: &Path, prefix: &str) -> io::Result<TempDir> {
-    let mode = fs::Permissions::from_mode(0o700);
-    tempfile::Builder::new().prefix(prefix).permissions(mode).tempdir_in(near)
 }
 
 /// Says what a file is, unless it is a tar archive.

@@ -5,8 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
-use paxos_actors::internal::PlainFileCounts;
-use paxos_actors::internal::claim_folder;
+use paxos_actors::internal::{PlainFileCounts, claim_folder, private_folder};
 use paxos_actors::{ClusterFile, InitOptions, Preset};
 use paxos_core::{ClusterId, NodeId, StateMachine};
 use paxos_net::client::{Client, ClientConfig, ClientError};
@@ -14,7 +13,6 @@ use paxos_net::pki::Variables;
 use paxos_net::{Authority, Credentials, Identity};
 use serde::Serialize;
 
-use super::archive::private_folder;
 use super::conversion::StateConversion;
 use super::files::CheckedBackup;
 use super::moment::{DatedSlot, LogMoment};
