@@ -70,6 +70,7 @@ def check_upgrade(hosts: list[Host], operate: Callable[[str], str], start: str) 
 
     # Today's program would not have started with this variable.
     append(usual, f'PAXOS_REVOKE="{STRAY_VALUE}"')
+    usual.as_root(f"install -m 644 /dev/null {FOLDER}/http-token")
     for host in hosts:
         defaults = host.run(f"cat {DEFAULTS}")
         output = host.run(UPGRADE)
@@ -78,7 +79,8 @@ def check_upgrade(hosts: list[Host], operate: Callable[[str], str], start: str) 
         require(("WARNING" in output) == (host is usual), output)
         if host is usual:
             require("PAXOS_REVOKED" in output and STRAY_VALUE not in output, output)
-            host.as_root(f"sed -i /PAXOS_REVOKE=/d {DEFAULTS}")
+            require(f"Other users can read {FOLDER}/http-token" in output, output)
+            host.as_root(f"sed -i /PAXOS_REVOKE=/d {DEFAULTS} && rm {FOLDER}/http-token")
         restart_with_data(host, f"{FOLDER}/data")
 
     # From now on PAXOS_DIR moves the data, and a further upgrade leaves it at that.

@@ -2,9 +2,9 @@
 //! able to read them.
 
 use std::fs::{self, File};
-use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
+use std::{env, io};
 
 use rustix::fs::{StatVfsMountFlags, fstatvfs};
 use thiserror::Error;
@@ -16,7 +16,7 @@ pub enum PrivateFileError {
     #[error("it cannot be read: {0}")]
     Io(#[from] io::Error),
     /// The file has this mode.
-    #[error("other users can read it (mode {0:04o}): run chmod 600 on it")]
+    #[error("other users can read it (mode {0:04o}): let this user own it, and run chmod 600")]
     Exposed(u32),
 }
 
@@ -38,9 +38,13 @@ pub fn open_private(path: &Path) -> Result<File, PrivateFileError> {
 }
 
 /// Docker and Kubernetes mount a secret read-only, with a mode such as 0444, where only the
-/// container sees it. The root file system does not count: `ProtectSystem` of systemd makes it
-/// read-only for one service, while all other users still read its files.
+/// container sees it.
 fn is_mounted_secret(file: &File) -> io::Result<bool> {
+    // systemd sets this variable. Its `ProtectSystem` makes every mount read-only for one service,
+    // while all other users still read the files.
+    if env::var_os("INVOCATION_ID").is_some() {
+        return Ok(false);
+    }
     let is_read_only = fstatvfs(file)?.f_flag.contains(StatVfsMountFlags::RDONLY);
     Ok(is_read_only && file.metadata()?.dev() != fs::metadata("/")?.dev())
 }
