@@ -37,6 +37,7 @@ fn a_follower_continues_after_its_room_was_deleted() {
     cluster.run(&["say", "tea", "old"]).assert_ok();
     tail.wait_for_line("old");
     assert_eq!(cluster.run(&["delete", "tea"]).assert_ok(), "deleted tea: #1 to #1");
+    assert_eq!(cluster.run(&["delete", "tae"]).code, Some(1));
     cluster.run(&["history", "tea", "--read", "linearizable"]).assert_error(1, &["was deleted"]);
     cluster.run(&["verify", "tea", "--all-nodes"]).assert_error(1, &["was deleted"]);
     let http = cluster.http_address(1);

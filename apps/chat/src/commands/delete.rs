@@ -19,7 +19,7 @@ Examples:
 /// Delete a room with all its messages
 ///
 /// The next message creates the room again, and its number continues after the deleted ones. A
-/// private room keeps its members.
+/// private room keeps its members. Exit 1 if there is no such room.
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
 pub struct DeleteRoom {
@@ -49,7 +49,7 @@ impl<'a> DeletedRoom<'a> {
 }
 
 impl DeleteRoom {
-    /// Deletes the room. It is no error if the room does not exist.
+    /// Deletes the room. Without such a room, it exits with 1: the name may be mistyped.
     ///
     /// # Errors
     /// Client errors.
@@ -67,6 +67,6 @@ impl DeleteRoom {
             format!("there is no room {room}")
         };
         output.result(text, &deleted)?;
-        Ok(Exit::Done)
+        Ok(if deleted.existed { Exit::Done } else { Exit::CheckFailed })
     }
 }
