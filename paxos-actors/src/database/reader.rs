@@ -1,7 +1,6 @@
 //! How a database answers queries beside its commands.
 
 use std::io;
-use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -139,8 +138,7 @@ impl QueryContext {
         AccessContext::new(&self.identity, self.version)
     }
 
-    /// Asks a rule for access about the caller. Its refusal is logged, and counts as a denial. Its
-    /// panic loses its message, which can quote the state.
+    /// Asks a rule for access about the caller. Its refusal is logged, and counts as a denial.
     ///
     /// # Errors
     /// If the time limit may have interrupted the rule.
@@ -148,9 +146,7 @@ impl QueryContext {
         &self,
         rule: impl FnOnce(AccessContext<'_>) -> Result<bool, ServiceRefusal>,
     ) -> Result<bool, ServiceRefusal> {
-        let allows = catch_unwind(AssertUnwindSafe(|| rule(self.caller())))
-            .unwrap_or_else(|_| resume_unwind(Box::new("see the log of the node")));
-        if ServiceRefusal::logged("allows", allows) {
+        if ServiceRefusal::logged("allows", rule(self.caller())) {
             Ok(true)
         } else {
             self.check_time().map(|()| false)

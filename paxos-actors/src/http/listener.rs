@@ -21,6 +21,7 @@ use tokio::net::{TcpSocket, TcpStream};
 use super::connections::{HttpConnection, HttpConnections};
 use super::socket_owner::SocketOwner;
 use super::{CONNECTIONS_MAX, HEAD_TIMEOUT, access};
+use crate::runtime::service::panics;
 
 /// The number of threads that serve requests.
 const THREADS: usize = 2;
@@ -78,8 +79,11 @@ where
     };
     // Routes of a service get their scheme from this.
     let config = move |()| AppConfig::new(address).with_secure(is_secure);
-    let app =
-        move || map_config(app().into_factory().map_err(|error| error.error_response()), config);
+    // Each thread of the server calls this.
+    let app = move || {
+        panics::serve_requests_on_this_thread();
+        map_config(app().into_factory().map_err(|error| error.error_response()), config)
+    };
     // The type of the builder depends on that of the stream.
     macro_rules! builder {
         () => {

@@ -16,6 +16,7 @@ use paxos_tests::processes::output::{run_app, run_command};
 use paxos_tests::processes::{CommandOutput, Process, until};
 use rustix::process::Signal;
 
+use crate::http_client::connect;
 use crate::peer_hosts::{PeerHosts, SECRET};
 
 /// It is a part of commands and queries.
@@ -84,6 +85,7 @@ const RUNNING: Lines = &[
     "snapshot now",
     "backup single",
     "backup --verify single",
+    "backup ada/[1].tar.gz",
     "restore single --nodes $2 --dir restored",
     "stop dev --port 0",
     "check-variables",
@@ -465,6 +467,47 @@ fn the_credential_of_a_job_ends_with_it_and_other_clients_see_only_its_descripti
         let (file, holder) = output.assert_ok().split_once('\n').unwrap();
         assert!(holder.contains("client/lock-run") && holder.ends_with(shown), "{holder}");
         assert!(!Path::new(file).exists());
+    }
+}
+
+#[test]
+fn the_log_has_only_the_place_of_a_panic_in_a_route() {
+    let mut hosts = PeerHosts::new(program_with("memory"), 1, 1);
+    let address = hosts.addresses[0].clone();
+    hosts.set("PAXOS_HTTP", &address);
+    hosts.start(1);
+    hosts.call(&["init"]);
+    until("the route has panicked", || {
+        std::net::TcpStream::connect(&address).ok()?;
+        let answer = connect(&address, "POST /panic", "", &format!("\"{PASSWORD}\""));
+        std::io::read_to_string(answer).ok();
+        hosts.log(1).find("panicked at")
+    });
+    assert_no_mark("the log of the node", hosts.log(1).as_bytes());
+}
+
+#[test]
+fn a_read_only_mount_may_have_a_readable_secret_except_under_systemd() {
+    let hosts = PeerHosts::new("counter", 1, 1);
+    let in_namespace = |script: &str| {
+        let mut unshare = Command::new("unshare");
+        unshare.args(["--map-root-user", "--mount", "sh", "-c", script]).arg(app("counter"));
+        unshare.current_dir(hosts.path("")).env_remove("INVOCATION_ID");
+        unshare.env("PAXOS_PEERS", &hosts.addresses[0]).env("PAXOS_SECRET_FILE", "mount/secret");
+        unshare.output()
+    };
+    if !in_namespace("mkdir mount && mount -t tmpfs none mount")
+        .is_ok_and(|end| end.status.success())
+    {
+        return eprintln!("skipped: this system has no mount namespaces for this user");
+    }
+    let mount = format!(
+        "mount -t tmpfs none mount && echo {SECRET} >mount/secret && chmod 444 mount/secret && \
+         mount -o remount,ro mount"
+    );
+    for (variable, code) in [("INVOCATION_ID=1", 78), ("", 0)] {
+        let end = in_namespace(&format!("{mount} && {variable} $0 certs new client ada")).unwrap();
+        assert_eq!(end.status.code(), Some(code), "{end:?}");
     }
 }
 

@@ -94,7 +94,7 @@ thread_local! {
     static HOOK_REPORT: RefCell<Option<HookReport>> = const { RefCell::new(None) };
     /// Whether this thread applies a stored log outside of a node.
     static IS_OFFLINE: Cell<bool> = const { Cell::new(false) };
-    /// Whether this thread is within [`catch`].
+    /// Whether this thread is within [`catch`], or serves HTTP.
     static IS_IN_SERVICE: Cell<bool> = const { Cell::new(false) };
 }
 
@@ -110,6 +110,13 @@ pub fn set_abort_writer(write: fn(&str)) {
 /// From now on, the log of this process has the failing commands and all messages. For `dev`.
 pub fn show_commands() {
     SHOWS_COMMANDS.store(true, Ordering::Relaxed);
+}
+
+/// Declares that this thread runs the routes and the login of a program. The message of a panic
+/// there can quote a body or a token.
+#[cfg(feature = "http")]
+pub(crate) fn serve_requests_on_this_thread() {
+    IS_IN_SERVICE.set(true);
 }
 
 /// What a hook for panics must print instead of this one, if its message can quote a request.

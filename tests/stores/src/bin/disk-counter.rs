@@ -27,9 +27,10 @@ fn main() -> ExitCode {
     let faults = DatabaseFaults { commits_apart, ..DatabaseFaults::default() };
     let store = env::var("STORE").ok().or(env::args().next()).unwrap_or_default();
     match store.rsplit('/').next() {
-        Some("memory") => {
-            Program::<MemoryCounters>::new().route(Method::POST, "/double", double).run()
-        }
+        Some("memory") => Program::<MemoryCounters>::new()
+            .route(Method::POST, "/double", double)
+            .route(Method::POST, "/panic", panic_with_body)
+            .run(),
         Some("keys") => Program::<OnKeys>::new()
             .convert_from(|old: CounterService, store| {
                 store.fill(counters_of(&old), |keys, (name, value)| keys.put_as(name, &value))
@@ -66,6 +67,13 @@ async fn double(
         values.push(value);
     }
     Ok(web::Json(values))
+}
+
+async fn panic_with_body(
+    _: HttpCallerOf<MemoryCounters>,
+    body: JsonBody<String>,
+) -> Result<String, HttpError> {
+    panic!("this route has a bug for {}", body.0)
 }
 
 fn counters_of(service: &CounterService) -> Vec<(String, u64)> {
