@@ -22,8 +22,8 @@ use std::path::Path;
 use actix_tls::accept::rustls_0_23::TlsStream;
 use actix_web::HttpMessage;
 use actix_web::dev::{Extensions, ServiceRequest};
-use actix_web::http::Method;
 use actix_web::http::header::{AUTHORIZATION, HOST, HeaderName, ORIGIN};
+use actix_web::http::{Method, StatusCode};
 use actix_web::rt::net::TcpStream;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
@@ -182,6 +182,10 @@ impl HttpAccess {
                 Ok(())
             }
             (None, Some(_)) => Err(HttpError::unknown_user()),
+            (None, None) if self.token.is_unusable() => Err(HttpError::new(
+                StatusCode::UNAUTHORIZED,
+                "this node cannot use its file http-token, so it accepts no token: read its log",
+            )),
             (None, None) => Err(HttpError::unauthorized()),
         }
     }

@@ -63,6 +63,11 @@ impl TokenFile {
         !matches!(*self.contents.read(), Ok(None))
     }
 
+    /// Whether there is such a file, and it cannot be read or is refused.
+    pub(super) fn is_unusable(&self) -> bool {
+        self.contents.read().is_err()
+    }
+
     pub(super) fn accepts(&self, sent: &str) -> bool {
         let Ok(Some(stored)) = &*self.contents.read() else { return false };
         stored.forms().any(|form| is_equal(sent, form))

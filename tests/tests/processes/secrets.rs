@@ -34,10 +34,9 @@ const ALLOWED: [(&str, &str); 4] = [
 ];
 
 /// The only files that git may take.
-const FOR_GIT: [(&str, &str); 4] = [
+const FOR_GIT: [(&str, &str); 3] = [
     ("cluster.toml", "it has only addresses and settings"),
     (".1", "a page of the manual"),
-    ("exported.sqlite", "a single file in a folder of the user; only its owner can read it"),
     ("own.txt", "a file of the user, beside keys and data"),
 ];
 
@@ -161,7 +160,7 @@ const SQL: Lines = &[
     r#"fails exec 'INSERT INTO users VALUES (?)' --param "$PASSWORD""#,
     r#"select 'SELECT count(*) FROM users WHERE password = ?' --param "$PASSWORD""#,
     r#"query '{"sql":"SELECT count(*) FROM users"}'"#,
-    "export exported.sqlite",
+    "export ada/exported.sqlite",
 ];
 
 const DISK_KV: Lines = &[

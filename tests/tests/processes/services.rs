@@ -14,10 +14,12 @@ fn run(app: &str, cluster: &Cluster, line: &[&str]) -> CommandOutput {
 fn up2_clients_of_another_service_are_refused_and_change_nothing() {
     let cluster = Cluster::for_clients("counter");
     cluster.incr("hits", 2);
+    let backup = cluster.folder().join("backup");
     for (app, line) in [
         ("chat", &["say", "hits", "hello"][..]),
         ("chat", &["tail", "hits", "-f"]),
         ("lock", &["show", "deploy"]),
+        ("lock", &["backup", path_text(&backup)]),
         ("lock", &["run", "deploy", "--", "true"]),
     ] {
         let words = format!("this cluster runs the service counter, not {app}");

@@ -49,6 +49,19 @@ pub fn declare_service<S: StateMachine>() {
     SERVICE.get_or_init(|| S::NAME);
 }
 
+/// Fails if the cluster runs another service than this program.
+pub(crate) fn require_own_service(config: &ClientConfig) -> Result<(), ClientError> {
+    match SERVICE.get() {
+        Some(wanted) if !config.service.is_empty() && config.service != *wanted => {
+            Err(ClientError::OtherService {
+                runs: config.service.clone(),
+                wanted: (*wanted).into(),
+            })
+        }
+        _ => Ok(()),
+    }
+}
+
 /// The option `--cluster`.
 #[derive(Args, Clone, Debug, Default)]
 pub struct ClusterOption {
@@ -431,7 +444,10 @@ impl Common {
     fn with_advice(&self, error: anyhow::Error) -> anyhow::Error {
         match error.downcast_ref() {
             Some(ClientError::Refused(Refused::NotAllowed { .. })) if self.uses_peers() => {
-                let message = format!("{error}: use PAXOS_SECRET, or the credential of an admin");
+                let message = format!(
+                    "{error}: use the credential of an admin, or PAXOS_SECRET without \
+                     PAXOS_CREDENTIAL and PAXOS_CREDENTIAL_FILE"
+                );
                 Fault::new(Exit::Certificate, message).into()
             }
             Some(ClientError::Refused(Refused::NotAllowed { .. })) => {

@@ -1,8 +1,9 @@
 //! Every path on a loopback address, where a node serves its own user without credentials.
 
 use std::convert::identity;
-use std::fs;
+use std::fs::{self, Permissions};
 use std::io::Write;
+use std::os::unix::fs::PermissionsExt;
 use std::os::unix::process::CommandExt;
 use std::process::{Command, Stdio};
 
@@ -57,6 +58,12 @@ async fn a_token_file_applies_to_every_caller_and_its_removal_ends_streams() {
     assert_paths(&nodes, "", false).await;
     assert_paths(&nodes, WRONG_TOKEN, false).await;
     assert_paths(&nodes, &format!("{}{NODE_TOKEN}", PROXIES[0]), true).await;
+
+    fs::set_permissions(nodes.token_path(1), Permissions::from_mode(0o644)).unwrap();
+    let answer = async || nodes.http(1, with_token, "GET /me", "").await.text();
+    until(async || answer().await.find("cannot use its file http-token")).await;
+    nodes.write_token(1);
+    until(async || answer().await.find("identity")).await;
 
     // This stream also continues while the node is cut off.
     let stream = nodes.http(1, with_token, "GET /v1/status?follow", "").await;

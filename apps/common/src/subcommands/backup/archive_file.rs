@@ -10,9 +10,9 @@ use flate2::Compression;
 use flate2::write::GzEncoder;
 use paxos_actors::internal::{BackupManifest, Spool, claim_folder};
 use paxos_actors::log::Staging;
-use paxos_net::internal::keep_out_of_git;
 
 use super::archive::{manifest_in, write_archive};
+use super::files::keep_file_out_of_git;
 use crate::cli::exit::{Exit, Fault};
 
 const PLAIN_ENDING: &str = ".tar";
@@ -83,16 +83,9 @@ impl ArchiveFile {
         }
         file.sync_all()?;
         fs::rename(unfinished, &self.path)?;
-        // The backup is complete, also if the user's own `.gitignore` cannot be written.
-        keep_out_of_git(&self.folder, &[&pattern_of(&self.path)]).ok();
+        keep_file_out_of_git(&self.folder, &self.path);
         File::open(&self.folder)?.sync_all()
     }
-}
-
-/// The line of a `.gitignore` for this file. A `?` stands for each character with a meaning there.
-fn pattern_of(path: &Path) -> String {
-    let name = path.file_name().unwrap_or_default().to_string_lossy();
-    format!("/{}", name.replace(['*', '[', '\\', '\n'], "?"))
 }
 
 fn has_ending(path: &Path, endings: &[&str]) -> bool {

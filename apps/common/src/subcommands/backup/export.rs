@@ -14,7 +14,7 @@ use serde::Serialize;
 use tempfile::TempPath;
 
 use super::download_of;
-use super::files::CheckedBackup;
+use super::files::{CheckedBackup, keep_file_out_of_git};
 use super::moment::LogMoment;
 use super::restore_source::read_state;
 use crate::cli::exit::{Exit, Fault};
@@ -116,6 +116,7 @@ impl ExportCommand {
         file.set_permissions(Permissions::from_mode(0o600))?;
         file.sync_all()?;
         TempPath::try_from_path(unfinished)?.persist_noclobber(&self.file)?;
+        keep_file_out_of_git(folder, &self.file);
         File::open(folder)?.sync_all()?;
         Ok(file.metadata()?.len())
     }

@@ -11,6 +11,8 @@ use paxos_core::service::replica::LogCursor;
 use paxos_core::{ClusterId, Slot};
 
 use super::moment::DatedSlot;
+use paxos_net::internal::keep_out_of_git;
+
 use crate::cli::exit::{Exit, Fault};
 
 /// A backup that was read and checked.
@@ -111,4 +113,13 @@ pub(super) fn damaged(path: &Path, why: impl Display) -> Fault {
 
 fn of_other_release(path: &Path, why: &str) -> Fault {
     Fault::new(Exit::Disk, format!("{} cannot be used: {why}", path.display()))
+}
+
+/// Lets git ignore one file in a folder of the user. That file is complete, so an error does not
+/// count.
+pub(super) fn keep_file_out_of_git(folder: &Path, file: &Path) {
+    let name = file.file_name().unwrap_or_default().to_string_lossy();
+    // A `?` stands for each character that has a meaning in a pattern.
+    let pattern = format!("/{}", name.replace(['*', '[', '\\', '\n'], "?"));
+    keep_out_of_git(folder, &[&pattern]).ok();
 }

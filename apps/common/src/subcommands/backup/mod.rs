@@ -40,7 +40,7 @@ use self::place::BackupPlace;
 pub use self::restore::RestoreCommand;
 use self::trial::StateTrial;
 use crate::cli::exit::{Exit, Fault};
-use crate::cli::options::Common;
+use crate::cli::options::{Common, require_own_service};
 use crate::cli::output::Output;
 use crate::cli::progress::Progress;
 use crate::subcommands::snapshot::decode_state;
@@ -211,8 +211,11 @@ fn download_of(
     decode: DecodeState,
     output: &Output,
 ) -> anyhow::Result<SnapshotDownload> {
+    let config = common.client_config()?;
+    // A job may have inherited the variables of another cluster, such as that of its lock.
+    require_own_service(&config)?;
     Ok(SnapshotDownload {
-        cluster: common.client_config()?.cluster,
+        cluster: config.cluster,
         only: None,
         without_quorum: false,
         timeout: common.timeout,
