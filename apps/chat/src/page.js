@@ -166,6 +166,9 @@ async function changeMember(method, member) {
 
 function enter(name) {
   room = name;
+  // The list of the rooms may take long to arrive, and the next message goes to this one.
+  if (![...rooms.options].some((option) => option.value === name)) rooms.append(element("option", { value: name }, name));
+  rooms.value = name;
   showRooms().catch(() => {});
   members.replaceChildren();
   members.dataset.names = "";

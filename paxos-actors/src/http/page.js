@@ -25,6 +25,7 @@ const CHANGES_SHOWN = 8;
 const MESSAGES_SHOWN = 3; // For each link and state.
 const ROWS_SHOWN = 20; // On one page of a list.
 const REPEAT_FOR_MS = 300_000;
+const KEY_TRUSTED_MS = 600_000; // By default, a cluster keeps an idempotency key for an hour.
 const REPEAT_DELAY_MS = 500;
 const ANSWER_TIMEOUT_MS = 10_000;
 const NO_ANSWER = 0; // In place of a status.
@@ -76,8 +77,13 @@ function updateAddress() {
   addressTimer = setTimeout(() => history.replaceState(null, "", `#${memory}`), ADDRESS_DELAY_MS);
 }
 
+// The keys of fields and of unsaved changes. What the page shows for them outranks an older address.
+const shownKeys = new Set();
+
 addEventListener("hashchange", () => {
-  for (const [key, value] of new URLSearchParams(location.hash.slice(1))) memory.set(key, value);
+  for (const [key, value] of new URLSearchParams(location.hash.slice(1))) {
+    if (!shownKeys.has(key)) memory.set(key, value);
+  }
   updateAddress();
 });
 
@@ -86,6 +92,7 @@ const keptFields = new Map();
 // Lets a text field keep its text and its cursor when the page continues at another node.
 export function keep(field, key) {
   keptFields.set(field, key);
+  shownKeys.add(key);
   field.value = memory.get(key) ?? field.value;
   field.addEventListener("input", () => {
     memory.set(key, field.value);
@@ -165,7 +172,9 @@ function answerOf({ response, text }) {
   // The error of a proxy is no JSON.
   const isJson = headers.get("Content-Type")?.includes("json");
   const { error, code } = isJson ? JSON.parse(text) : { error: `The server answers with status ${status}.` };
-  const isRefusal = [400, 403, 409, 413].includes(status) && code !== "outcome_unknown";
+  // Only a node knows whether an earlier attempt has had an effect.
+  const isOfNode = isJson && typeof error === "string";
+  const isRefusal = isOfNode && [400, 403, 409, 413].includes(status) && code !== "outcome_unknown";
   throw Object.assign(new Error(error), { status, isRefusal });
 }
 
@@ -177,9 +186,10 @@ export function addOutbox(section, key, kind) {
   const list = element("ul", { className: "outbox" });
   list.setAttribute("aria-live", "polite");
   section.append(list);
+  shownKeys.add(key);
   let entries = [];
   let sending = null;
-  const save = () => remember(key, entries.length ? JSON.stringify(entries.map(({ change, id }) => ({ change, id }))) : "");
+  const save = () => remember(key, entries.length ? JSON.stringify(entries.map(({ change, id, since }) => ({ change, id, since }))) : "");
   const remove = (entry) => {
     entries = entries.filter((other) => other !== entry);
     entry.item.remove();
@@ -189,9 +199,13 @@ export function addOutbox(section, key, kind) {
     element("div", { className: "wide" }, element("bdi", {}, kind.describe(entry.change))),
     element("div", { className: "row" }, element("span", { className: "quiet wide" }, state),
       ...Object.entries(buttons).map(([title, act]) => element("button", { onclick: () => act(entry) }, title))));
-  const hold = (entry, state) => showEntry(entry, state, { "Send again": queue, Discard: remove });
-  const add = (change, id) => {
-    const entry = { change, id, item: element("li"), isQueued: false };
+  const resend = (entry) => {
+    const isKeyKnown = Date.now() - entry.since < KEY_TRUSTED_MS;
+    if (isKeyKnown || confirm("This change is old. If it was saved before, it is now saved twice. Send it?")) queue(entry);
+  };
+  const hold = (entry, state) => showEntry(entry, state, { "Send again": resend, Discard: remove });
+  const add = (change, id, since) => {
+    const entry = { change, id, since, item: element("li"), isQueued: false };
     entries.push(entry);
     list.append(entry.item);
     return entry;
@@ -217,6 +231,7 @@ export function addOutbox(section, key, kind) {
       else {
         // The cluster would answer the old key with the same refusal.
         entry.id = crypto.randomUUID();
+        entry.since = Date.now();
         hold(entry, `Not saved: ${error.message}`);
         save();
       }
@@ -227,13 +242,13 @@ export function addOutbox(section, key, kind) {
   }
   // Any link can put changes into the address, so only the user may send those.
   try {
-    for (const { change, id } of JSON.parse(recall(key) || "[]")) {
-      hold(add(change, id), "This may not have been saved. If you send it again, it is saved only once.");
+    for (const { change, id, since } of JSON.parse(recall(key) || "[]")) {
+      hold(add(change, id, since), "This may not have been saved.");
     }
   } catch {
     entries.forEach(remove);
   }
-  return (change) => queue(add(change, crypto.randomUUID()));
+  return (change) => queue(add(change, crypto.randomUUID(), Date.now()));
 }
 
 // An integer above 2^53 becomes a BigInt, because a number would be rounded.
