@@ -23,14 +23,27 @@ PYTHON = {
         counter = client.counter("fork")
         events = client.watch("fork", after=counter.read().slot)
         assert asyncio.run(later.counter("fork").incr()) == 1 == next(events).event
-        with Client(LOCK).lock("fork", ttl=3600):
+        with Client(LOCK).lock("fork", ttl=3600) as held:
             if not (child := os.fork()):
+                assert held.lost
                 assert counter.incr() == 2 and asyncio.run(later.counter("fork").incr()) == 3
                 client.close()
                 sys.exit()
             assert os.waitpid(child, 0)[1] == 0
             assert lock_state("fork")["holding"] == 1
         assert counter.incr() == 4 and [next(events).event for _ in range(3)] == [2, 3, 4]
+    """,
+    "exit handler": """
+        import atexit
+        counter = Client(COUNTER).counter("exit")
+        # An exception of a handler would not change the exit code.
+        def check():
+            try:
+                assert counter.incr() == 2
+            except BaseException:
+                os._exit(1)
+        atexit.register(check)
+        counter.incr()
     """,
     "ctrl-c": """
         def interrupt():

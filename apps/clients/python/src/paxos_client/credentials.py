@@ -3,7 +3,6 @@
 import base64
 import os
 import ssl
-import sys
 import tempfile
 from pathlib import Path
 
@@ -54,7 +53,7 @@ def load_line(context: ssl.SSLContext, line: str) -> None:
 
 def load_key(context: ssl.SSLContext, text: str) -> None:
     """The module `ssl` reads a key only from a file. Only this user can read these."""
-    if sys.platform == "linux":
+    if hasattr(os, "memfd_create"):
         # A container may have no writable folder.
         with open(os.memfd_create("credential"), "w") as file:
             print(text, file=file, flush=True)

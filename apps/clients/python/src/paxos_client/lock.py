@@ -3,6 +3,7 @@
 import asyncio
 import json
 import math
+import os
 import threading
 import time
 import uuid
@@ -54,10 +55,14 @@ class HeldLock:
         self._renewed = renewed
         """When the last successful renewal began. The cluster counts from a later moment."""
         self._lost = threading.Event()
+        self._process = os.getpid()
 
     @property
     def lost(self) -> bool:
         """Whether the work must stop. It asks the clock, so it is also right after a pause."""
+        # The child of a fork would not learn of the release.
+        if os.getpid() != self._process:
+            return True
         if self._seconds_left() <= 0:
             self._lost.set()
         return self._lost.is_set()

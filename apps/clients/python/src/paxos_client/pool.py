@@ -31,7 +31,8 @@ class Pool:
         self.headers = headers
         self.http = self.new_session()
         # A client that is never closed needs no warning: the nodes close its idle connections.
-        weakref.finalize(self, self.http.detach)
+        # The program's own handlers for its exit may still need the client.
+        weakref.finalize(self, self.http.detach).atexit = False
         self.turns = asyncio.Semaphore(CALLS_MAX)
         self.on_close: set[Callable[[], object]] = set()
         self.departures: set[asyncio.Future[None]] = set()
