@@ -1,6 +1,7 @@
 """The connections of a client within one event loop, and the work that waits for them."""
 
 import asyncio
+import atexit
 import socket
 import ssl
 import threading
@@ -31,8 +32,8 @@ class Pool:
         self.headers = headers
         self.http = self.new_session()
         # A client that is never closed needs no warning: the nodes close its idle connections.
-        # The program's own handlers for its exit may still need the client.
         weakref.finalize(self, self.http.detach).atexit = False
+        POOLS.add(self)
         self.turns = asyncio.Semaphore(CALLS_MAX)
         self.on_close: set[Callable[[], object]] = set()
         self.departures: set[asyncio.Future[None]] = set()
@@ -81,6 +82,16 @@ class Pool:
                 await asyncio.sleep(0)
         finally:
             await self.http.close()
+
+
+POOLS: weakref.WeakSet[Pool] = weakref.WeakSet()
+
+
+# Python runs this after the handlers that the program adds later, which may still need a client.
+@atexit.register
+def detach_pools() -> None:
+    for pool in list(POOLS):
+        pool.http.detach()
 
 
 class Connector(aiohttp.TCPConnector):
