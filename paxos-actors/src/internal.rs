@@ -44,7 +44,9 @@ pub use crate::node::transfer::{
 pub use crate::runtime::admission::{
     LogCapacity, MessageAdmission, MessageRoute, NodeLoad, QueueLimits,
 };
-pub use crate::runtime::service::panics::{hidden_panic, set_abort_writer, show_commands};
+pub use crate::runtime::service::panics::{
+    hidden_panic, set_abort_writer, show_commands, show_commands_of_virtual_nodes,
+};
 pub use crate::runtime::service::{AnyReplica, ApplyError, BoxedReplica, SlotWatch};
 
 /// Computations take no virtual time. A node that starts with this clock needs this long to encode

@@ -56,6 +56,7 @@ pub fn in_virtual_time<T>(future: impl Future<Output = T>) -> T {
 
 /// It is not generic, so that the runtime is compiled once and not for each test.
 fn run_with_paused_clock(future: Pin<Box<dyn Future<Output = ()> + '_>>) {
+    paxos_actors::internal::show_commands_of_virtual_nodes();
     let runtime = || {
         let built = Builder::new_current_thread().enable_time().start_paused(true).build();
         built.expect("a runtime without I/O needs no system resources")

@@ -77,7 +77,7 @@ impl PanicMessage {
 
     /// Outside of a node, the message goes to the operator who has the files.
     fn may_be_logged(&self) -> bool {
-        self.is_literal || IS_OFFLINE.get() || SHOWS_COMMANDS.load(Ordering::Relaxed)
+        self.is_literal || IS_OFFLINE.get() || logs_commands()
     }
 }
 
@@ -94,6 +94,8 @@ thread_local! {
     static HOOK_REPORT: RefCell<Option<HookReport>> = const { RefCell::new(None) };
     /// Whether this thread applies a stored log outside of a node.
     static IS_OFFLINE: Cell<bool> = const { Cell::new(false) };
+    /// Whether the nodes on this thread belong to a test in virtual time.
+    static IS_VIRTUAL: Cell<bool> = const { Cell::new(false) };
     /// Whether this thread is within [`catch`], or serves HTTP.
     static IS_IN_SERVICE: Cell<bool> = const { Cell::new(false) };
 }
@@ -110,6 +112,16 @@ pub fn set_abort_writer(write: fn(&str)) {
 /// From now on, the log of this process has the failing commands and all messages. For `dev`.
 pub fn show_commands() {
     SHOWS_COMMANDS.store(true, Ordering::Relaxed);
+}
+
+/// From now on, the nodes on this thread report failing commands with all messages. For the nodes
+/// of the test kit, whose findings go to the author of the service.
+pub fn show_commands_of_virtual_nodes() {
+    IS_VIRTUAL.set(true);
+}
+
+fn logs_commands() -> bool {
+    IS_VIRTUAL.get() || SHOWS_COMMANDS.load(Ordering::Relaxed)
 }
 
 /// Declares that this thread runs the routes and the login of a program. The message of a panic
@@ -165,8 +177,7 @@ pub(super) fn place_of_failure(slot: Slot, value: &Value, decode: Decoder) -> St
 /// The index, the client and the variant of a command of the service `S`.
 pub(super) fn describe<S: StateMachine>(value: &Value, index: u32) -> Option<String> {
     let command = LoggedCommand::at::<S>(value, index)?;
-    let is_shown = SHOWS_COMMANDS.load(Ordering::Relaxed);
-    Some(if is_shown { command.to_string() } else { command.without_content::<S>() })
+    Some(if logs_commands() { command.to_string() } else { command.without_content::<S>() })
 }
 
 /// Runs a call that changes no state. The error is the message of its panic.
