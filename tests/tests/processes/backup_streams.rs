@@ -76,7 +76,7 @@ fn an_archive_is_replaced_only_by_a_complete_backup_of_its_cluster() {
     assert_eq!(restored.get_via("hits", 2), 2);
     restored.run_as_admin(&backup).assert_error(64, &["a backup of another cluster"]);
     assert_eq!(fs::read(&archive).unwrap(), good);
-    assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 2);
+    assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 3, "two files and .gitignore");
 
     fs::write(&archive, &good[..good.len() - 1]).unwrap();
     run(["backup", "--verify", path_text(&archive)]).assert_error(74, &["is damaged"]);

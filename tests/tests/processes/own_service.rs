@@ -66,7 +66,8 @@ fn a_panic_in_apply_names_its_command_and_a_corrected_program_loses_nothing() {
         .filter_map(|line| line["record"]["Accepted"]["slot"].as_u64())
         .collect();
     for output in outputs {
-        output.assert_error(70, &["divide by zero", "client/client", DIVIDE_BY_ZERO]);
+        output.assert_error(70, &["divide by zero", "of client/client (Share)"]);
+        assert!(!output.stderr.contains(DIVIDE_BY_ZERO), "{output:?}");
         let is_named = |slot| output.stderr.contains(&format!("in slot {slot},"));
         assert!(slots.iter().any(is_named), "{slots:?}: {output:?}");
     }
@@ -75,7 +76,7 @@ fn a_panic_in_apply_names_its_command_and_a_corrected_program_loses_nothing() {
     // failure of all replicas would permit a drop.
     let mut again = [1, 2, 3].map(|node| cluster.serve(node, &["--never-drop"]));
     let first = until("a node stops", || again.iter_mut().position(Process::has_exited));
-    again.into_iter().nth(first).unwrap().wait().assert_error(70, &[DIVIDE_BY_ZERO]);
+    again.into_iter().nth(first).unwrap().wait().assert_error(70, &["(Share)"]);
 
     let _nodes = ["1", "2", "3"].map(|node| serve_corrected(&cluster, node));
     assert_eq!(run(&cluster, STORE), 3);

@@ -29,7 +29,7 @@ struct Slow;
 
 impl SqlService for Slow {
     const NAME: &'static str = "sql";
-    const VERSION: u32 = 2;
+    const VERSION: u32 = <sql::SqlText as SqlService>::VERSION;
     type Command = ();
     type Reply = ();
     type Query = ();

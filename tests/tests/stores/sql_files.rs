@@ -91,7 +91,7 @@ fn a_file_moves_in_and_out_with_each_acknowledged_command() {
     drop(cluster);
     run_app("sql", ["export", path_text(&stored), "--from", path_text(&backup)]).assert_ok();
     assert_eq!(contents(&stored), contents(&source));
-    assert_eq!(home.path().read_dir().unwrap().count(), 4);
+    assert_eq!(home.path().read_dir().unwrap().count(), 5, "four entries and .gitignore");
 
     // An export that lacks its end, with a correct checksum.
     let verify = ["backup", "--verify", path_text(&backup)];

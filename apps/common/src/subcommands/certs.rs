@@ -37,8 +37,7 @@ Examples:
 const NEW_EXAMPLES: &str = "\
 Examples:
   {app} certs new client alice --cluster my-cluster/cluster.toml
-  {app} certs new admin bob --days 30
-  {app} certs new monitor metrics
+  {app} certs new monitor metrics --days 30
   {app} certs new node 3 --names counter.example.org";
 
 const RENEW_EXAMPLES: &str = "\
