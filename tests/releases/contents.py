@@ -130,8 +130,11 @@ def as_word(value: object) -> str:
 def run_keyed(cluster: Deployment, key: str, command: str, other: str) -> list[str]:
     """Runs a command with one key as two identities. Returns their repeats, and a misuse."""
     lines = [f"{command} --idempotency-key {key} --identity {who}" for who in ("client", "admin")]
-    for line in lines:
-        cluster.run(f"{line} {PATIENT}")
+    first, second = lines
+    cluster.run(f"{first} {PATIENT}")
+    # The second comparison finds the value of the first, which is a failure since 0.6.0.
+    differs = "CompareAndSet" in command and cluster.is_since("0.6.0")
+    cluster.run(f"{second} {PATIENT}", code=1 if differs else 0)
     return [*lines, f"{other} --idempotency-key {key}"]
 
 
