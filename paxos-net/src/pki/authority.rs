@@ -401,7 +401,7 @@ fn from_now(life: Duration) -> Validity {
     Validity { begins_s, expires_s: now.saturating_add(life).as_secs() }
 }
 
-/// Apple's systems refuse an HTTPS server whose certificate spans more than [`LEAF_LIFE`], with its
+/// Apple's systems refuse an HTTPS certificate that spans more than [`LEAF_LIFE`], counting its
 /// first and its last second. So that of a node ends a few minutes early, unless `life` is longer.
 fn validity_of_leaf(identity: &Identity, life: Duration) -> Validity {
     let mut validity = from_now(life);

@@ -68,8 +68,8 @@ impl FoundingTerms<'_> {
     }
 }
 
-/// Refuses a host whose clock is further than `allowed` from that of `asker`. That clock showed
-/// the dates `asked` while the host answered.
+/// Refuses a host if its clock is further than `allowed` from that of `asker`. `asked` has the
+/// dates that the clock of `asker` showed between the question and the answer.
 pub(super) fn check_clock(
     peer: &WaitingPeer,
     asker: &str,

@@ -115,7 +115,7 @@ pub fn show_commands() {
 }
 
 /// From now on, the nodes on this thread report failing commands with all messages. For the nodes
-/// of the test kit, whose findings go to the author of the service.
+/// of the test kit: only the author of the service reads its findings.
 pub fn show_commands_of_virtual_nodes() {
     IS_VIRTUAL.set(true);
 }
