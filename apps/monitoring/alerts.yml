@@ -59,8 +59,8 @@ groups:
       - alert: PaxosNodeBehind
         # The nodes are read at different times, so only an earlier value of the others counts.
         expr: >-
-          (max by (job) (paxos_last_applied_slot offset 2m or paxos_applied_slots_total offset 2m)
-            - on (job) group_right () (paxos_last_applied_slot or paxos_applied_slots_total)) > 0
+          (max by (job) (paxos_last_applied_slot offset 2m)
+            - on (job) group_right () paxos_last_applied_slot) > 0
           unless on (job, instance) paxos_is_witness == 1
         for: 5m
         annotations:
@@ -107,7 +107,7 @@ groups:
           summary: "{{ $labels.instance }} suspects leaders that work: increase `suspect_after`"
           runbook_url: docs/operate/runbooks.md#the-leader-keeps-changing
       - alert: PaxosAlarm
-        expr: (paxos_active_alarms or paxos_alarms_total) > 0
+        expr: paxos_active_alarms > 0
         annotations:
           summary: "{{ $labels.instance }} has contradictory data or a blocked state machine: read its log at once"
           runbook_url: docs/operate/runbooks.md#a-node-has-raised-an-alarm
@@ -128,8 +128,7 @@ groups:
           runbook_url: docs/operate/runbooks.md#a-replica-waits-for-a-verdict
       - alert: PaxosCertificateExpires
         expr: >-
-          (floor((paxos_certificate_expiry_timestamp_seconds - time()) / 86400)
-            or paxos_certificate_days_left) < 30
+          floor((paxos_certificate_expiry_timestamp_seconds - time()) / 86400) < 30
           unless paxos_certificate_warning_timestamp_seconds > time()
         annotations:
           summary: "The certificate of {{ $labels.instance }} expires in {{ $value }} days: run `certs renew`, or replace its authority if `certs show` names that"

@@ -20,8 +20,7 @@
 //! # Ok(()) }
 //! ```
 //!
-//! This crate exports all that a service needs, except `ServiceVisitor` of [`paxos_core`] for the
-//! hook [`StateMachine::with_newest`].
+//! This crate exports all that a service needs.
 //!
 //! The default feature `http` adds the HTTP server of a node, with its page and its metrics.
 //!
@@ -81,7 +80,6 @@
 
 mod actors;
 mod applier;
-mod compat;
 pub mod config;
 pub mod database;
 mod graph;
@@ -165,6 +163,3 @@ pub use {
     },
     service::*,
 };
-
-#[doc(hidden)]
-pub use compat::*;

@@ -49,10 +49,8 @@
 ///   must encode as that field. A wrapper with further fields names both. Their defaults encode the
 ///   whole wrapper with serde, without the `snapshot` and `restore` of the inner service.
 /// - A wrapper with other types of state, commands or replies also names `migrate`.
-/// - `ENCODING`, `STREAMS_SNAPSHOTS` and the deprecated hooks cannot be named. With its own
-///   `snapshot` or `restore`, a wrapper has the default of `STREAMS_SNAPSHOTS`.
-/// - `with_newest` is never forwarded, because a node would then run the inner service without the
-///   wrapper. Wrap the newest type of a service.
+/// - `ENCODING` and `STREAMS_SNAPSHOTS` cannot be named. With its own `snapshot` or `restore`, a
+///   wrapper has the default of `STREAMS_SNAPSHOTS`.
 ///
 /// Do not wrap `OnDisk`: its `apply` and `query_for` panic if the service refuses a call. Implement
 /// the trait of its store instead, and put `OnDisk` around the result.
@@ -252,40 +250,6 @@ macro_rules! forward_state_machine_items {
                 <$inner as $crate::StateMachine>::migrate(part, bytes)
             }
         }
-        $crate::forward_unless_own! { next_deadline $own
-            #[allow(deprecated, reason = "an outer service may call the old hook")]
-            fn due(&self) -> ::core::option::Option<$crate::Time> {
-                $crate::StateMachine::due(&self.$field)
-            }
-        }
-        $crate::forward_unless_own! { on_timer $own
-            #[allow(deprecated, reason = "an outer service may call the old hook")]
-            fn wake(&mut self, context: &mut $crate::Context<'_>) {
-                $crate::StateMachine::wake(&mut self.$field, context);
-            }
-        }
-        $crate::forward_unless_own! { on_session_end $own
-            #[allow(deprecated, reason = "an outer service may call the old hook")]
-            fn ended(&mut self, context: &mut $crate::Context<'_>, session: $crate::SessionId) {
-                $crate::StateMachine::ended(&mut self.$field, context, session);
-            }
-        }
-        $crate::forward_unless_own! { on_leader_change $own
-            #[allow(deprecated, reason = "an outer service may call the old hook")]
-            fn led(&mut self, context: &mut $crate::Context<'_>) {
-                $crate::StateMachine::led(&mut self.$field, context);
-            }
-        }
-        $crate::forward_unless_own! { HAS_SHORT_CALLS $own
-            const HAS_SHORT_CALLS: bool = <$inner as $crate::StateMachine>::HAS_SHORT_CALLS;
-        }
-        $crate::forward_unless_own! { Query $own
-            $crate::forward_unless_own! { is_short_query $own
-                fn is_short_query(query: &Self::Query) -> bool {
-                    <$inner as $crate::StateMachine>::is_short_query(query)
-                }
-            }
-        }
 
         fn take_refusal(&self) -> ::core::option::Option<::std::string::String> {
             $crate::StateMachine::take_refusal(&self.$field)
@@ -307,7 +271,6 @@ macro_rules! forward_state_machine_items {
 macro_rules! forward_unless_own {
     (NAME [NAME $($rest:ident)*] $($item:tt)*) => {};
     (VERSION [VERSION $($rest:ident)*] $($item:tt)*) => {};
-    (HAS_SHORT_CALLS [HAS_SHORT_CALLS $($rest:ident)*] $($item:tt)*) => {};
     (Command [Command $($rest:ident)*] $($item:tt)*) => {};
     (Reply [Reply $($rest:ident)*] $($item:tt)*) => {};
     (Query [Query $($rest:ident)*] $($item:tt)*) => {};
@@ -327,7 +290,6 @@ macro_rules! forward_unless_own {
     (introduced_in [introduced_in $($rest:ident)*] $($item:tt)*) => {};
     (on_upgrade [on_upgrade $($rest:ident)*] $($item:tt)*) => {};
     (migrate [migrate $($rest:ident)*] $($item:tt)*) => {};
-    (is_short_query [is_short_query $($rest:ident)*] $($item:tt)*) => {};
     (try_apply [try_apply $($rest:ident)*] $($item:tt)*) => {};
     (try_query_for [try_query_for $($rest:ident)*] $($item:tt)*) => {};
     (allows_command [allows_command $($rest:ident)*] $($item:tt)*) => {};

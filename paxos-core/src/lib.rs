@@ -82,7 +82,6 @@
 pub mod ancestry;
 pub mod base;
 pub mod cluster;
-mod compat;
 mod drops;
 pub mod encoding;
 pub mod extension;
@@ -160,10 +159,7 @@ pub use {
     service::rejection::Rejection,
     service::replica::{AcceptedEncodings, Applied, Outcome},
     service::snapshot_schedule::SnapshotSchedule,
-    service::state_machine::{RestoreError, ServiceVisitor, newest_version},
+    service::state_machine::RestoreError,
     upkeep::{Announcer, LeaseTuner, Upgrader},
     upkeep::{DivergedPart, Divergence, DivergenceCheck},
 };
-
-#[doc(hidden)]
-pub use compat::*;

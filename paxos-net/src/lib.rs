@@ -81,7 +81,6 @@
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
 pub mod client;
-mod compat;
 pub mod endpoint;
 #[doc(hidden)]
 pub mod internal;
@@ -118,6 +117,3 @@ pub use {
         Symptom, Versions, frame, protocol,
     },
 };
-
-#[doc(hidden)]
-pub use compat::*;

@@ -6,9 +6,9 @@ tests:
     input_series:
       - {series: 'paxos_last_applied_slot{job="paxos", instance="1"}', values: 75000+75000x60}
       - {series: 'paxos_last_applied_slot{job="paxos", instance="read earlier"}', values: 5000+75000x60}
-      - {series: 'paxos_applied_slots_total{job="paxos", instance="witness"}', values: 0+0x60}
+      - {series: 'paxos_last_applied_slot{job="paxos", instance="witness"}', values: 0+0x60}
       - {series: 'paxos_is_witness{job="paxos", instance="witness"}', values: 1+0x60}
-      - {series: 'paxos_applied_slots_total{job="paxos", instance="stuck"}', values: 75000+0x60}
+      - {series: 'paxos_last_applied_slot{job="paxos", instance="stuck"}', values: 75000+0x60}
       - {series: 'paxos_is_witness{job="paxos", instance="stuck"}', values: 0+0x60}
     alert_rule_test:
       - eval_time: 10m

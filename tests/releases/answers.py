@@ -13,6 +13,8 @@ VOLATILE = {"slot", "held_ms", "left_ms", "waited_ms"}
 VOLATILE |= {"keys", "bytes", "largest_identity", "percent_of_share"}
 # A node omits this field while it does not know the age of its state.
 OPTIONAL = {"behind_ms"}
+# The JSON of a lock had this field beside `holders`, for scripts of release 24bdc03.
+REMOVED = {"holder"}
 
 
 class Answer(TypedDict):
@@ -62,8 +64,6 @@ def with_new_tokens(old: list[Answer], new: list[Answer]) -> list[Answer]:
         # These two locks have passed to their waiting sessions.
         if before["name"] in ("snapshot", "tail"):
             before["last"] = as_date(after["last"])
-            if "holder" in before:
-                before["holder"]["token"] = after["last"]
     return old
 
 
@@ -80,7 +80,7 @@ def require_same(old: list[Answer], new: list[Answer]) -> None:
 def is_kept(old: object, new: object) -> bool:
     """Whether `new` has all fields and values of `old`."""
     if isinstance(old, dict) and isinstance(new, dict):
-        keys = old.keys() - OPTIONAL
+        keys = old.keys() - OPTIONAL - REMOVED
         return all(key in new and (key in VOLATILE or is_kept(old[key], new[key])) for key in keys)
     if isinstance(old, list) and isinstance(new, list):
         return len(old) == len(new) and all(map(is_kept, old, new))

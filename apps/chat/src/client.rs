@@ -5,11 +5,10 @@ use std::time::{Duration, SystemTime};
 use paxos_actors::client::ReadLevel;
 use paxos_net::client::{Client, ClientError, Read};
 
-use crate::compat::member_lists::{WHOLE_LIST, list_name};
-use crate::compat::pages::across_gaps;
 use crate::machine::{Answer, ChatCommand, ChatError, ChatService, MessageIds, Query, RoomSummary};
+use crate::member_lists::{WHOLE_LIST, list_name};
 use crate::message::Line;
-use crate::room::{Digest, RoomPage, Span};
+use crate::room::{Digest, PAGE_MESSAGES_MAX, RoomPage, Span};
 
 impl Line {
     /// A line with the current time of this machine.
@@ -46,7 +45,8 @@ pub async fn history(
     (span, limit): (Span, u64),
     level: ReadLevel,
 ) -> Result<Read<RoomPage>, ClientError> {
-    let limit = across_gaps(limit);
+    // A node of the previous release ends a page before a gap if the limit is exactly a full page.
+    let limit = if limit == PAGE_MESSAGES_MAX as u64 { u64::MAX } else { limit };
     let query = Query::History { room: room.to_owned(), span, limit };
     match client.query_as::<ChatService>(&query, level).await? {
         Read { answer: Answer::History(answer), source } => Ok(Read { answer, source }),

@@ -211,9 +211,6 @@ impl Cursor {
     }
 }
 
-#[doc(hidden)]
-pub use crate::compat::in_cursor::*;
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -321,6 +321,3 @@ fn is_disconnected(behind_ms: Option<u64>, round_trip: Duration) -> bool {
     let limit = DISCONNECTED_AFTER.max(6 * round_trip);
     behind_ms.is_none_or(|behind| Duration::from_millis(behind) > limit)
 }
-
-#[doc(hidden)]
-pub use crate::compat::in_follower::*;

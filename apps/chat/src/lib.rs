@@ -14,22 +14,18 @@
 
 pub mod client;
 pub mod comparison;
-mod compat;
 pub mod cursor;
 pub mod follower;
+mod legacy;
 mod limits;
 pub mod load;
 pub mod machine;
+mod member_lists;
 pub mod members;
 pub mod message;
 mod node_ring;
 pub mod room;
 
-pub use machine::{
-    Answer, Chat, ChatCommand, ChatError, ChatEvent, ChatService, Command, MessageIds, Query,
-};
+pub use machine::{Answer, ChatCommand, ChatError, ChatEvent, ChatService, MessageIds, Query};
 pub use message::{ChatMessage, Line};
 pub use room::{RoomPage, Span};
-
-#[doc(hidden)]
-pub use crate::compat::*;

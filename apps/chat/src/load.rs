@@ -291,9 +291,6 @@ impl fmt::Display for DeliveryCheck {
     }
 }
 
-#[doc(hidden)]
-pub use crate::compat::in_load::*;
-
 #[cfg(test)]
 mod tests {
     use super::*;

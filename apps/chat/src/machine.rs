@@ -17,9 +17,9 @@ use paxos_core::{Access, AccessContext, Context, NodeId, StateMachine, Time};
 use serde::{Deserialize, Serialize, Serializer};
 use thiserror::Error;
 
-use crate::compat;
-use crate::compat::member_lists::{StoredChat, as_room, listed_room};
+use crate::legacy;
 use crate::limits::DELETED_ROOMS_MAX;
+use crate::member_lists::{StoredChat, as_room, listed_room};
 use crate::members::MemberList;
 use crate::message::{ChatMessage, Line, TEXT_MAX};
 use crate::room::{Digest, Room, RoomPage, Span};
@@ -36,14 +36,10 @@ const NO_MESSAGES: MessageIds = MessageIds { first: 1, last: 0 };
 /// of all forgotten rooms. Since version 4, the name of a private room stays closed after the room
 /// has ended. A service that contains this one must forward [`StateMachine::allows`] and
 /// [`StateMachine::query_for`], or no room is private.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(transparent)]
-pub struct ChatService(pub(crate) Chat);
-
-/// Rooms by name. The first message to a room creates it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(from = "StoredChat<'static>")]
-pub struct Chat {
+pub struct ChatService {
+    /// The first message to a room creates it.
     rooms: BTreeMap<String, Room>,
     /// The members of each private room.
     members: BTreeMap<String, MemberList>,
@@ -263,44 +259,44 @@ impl StateMachine for ChatService {
     }
 
     fn allows(&self, caller: AccessContext<'_>, access: Access<'_, ChatCommand, Query>) -> bool {
-        self.0.rule(caller, access)
+        self.rule(caller, access)
     }
 
     fn apply(&mut self, context: &mut Context<'_>, command: ChatCommand) -> Self::Reply {
         match command {
             ChatCommand::Say { room, lines } => {
-                self.0.say(context, &room, ChatMessage::author_of(context.identity), lines)
+                self.say(context, &room, ChatMessage::author_of(context.identity), lines)
             }
             ChatCommand::SayByHttp { room, name, node, line } => {
                 let author = ChatMessage::http_author(context.identity, &name, node);
-                self.0.say(context, &room, &author.ok_or(ChatError::AuthorName)?, vec![line])
+                self.say(context, &room, &author.ok_or(ChatError::AuthorName)?, vec![line])
             }
-            ChatCommand::Delete { room } => self.0.delete(&room),
-            ChatCommand::Invite { room, member } => self.0.invite(context, &room, member),
-            ChatCommand::Remove { room, member } => self.0.remove(context, &room, &member),
+            ChatCommand::Delete { room } => self.delete(&room),
+            ChatCommand::Invite { room, member } => self.invite(context, &room, member),
+            ChatCommand::Remove { room, member } => self.remove(context, &room, &member),
         }
     }
 
     fn query(&self, query: Query) -> Answer {
-        self.0.answer(None, query)
+        self.answer(None, query)
     }
 
     fn query_for(&self, caller: AccessContext<'_>, _: Time, query: Query) -> Answer {
-        self.0.answer(Some(caller), query)
+        self.answer(Some(caller), query)
     }
 
     fn migrate(part: StoredPart, bytes: &[u8]) -> Option<Vec<u8>> {
-        compat::migration::migrate(part, bytes)
+        legacy::migrate(part, bytes)
     }
 }
 
-impl Chat {
+impl ChatService {
     pub(crate) fn answer(&self, caller: Option<AccessContext<'_>>, query: Query) -> Answer {
         match query {
             Query::History { room, span, limit } => {
                 let list = listed_room(&room).and_then(|room| self.members.get(room)).map(as_room);
                 let room = list.as_ref().or(self.rooms.get(&room));
-                let page = room.map(|room| compat::pages::page(room, span, limit));
+                let page = room.map(|room| room.page(span, limit));
                 let empty = RoomPage { first: 1, last: 0, messages: Vec::new() };
                 Answer::History(page.unwrap_or(empty))
             }
@@ -367,7 +363,7 @@ impl Chat {
     /// No forgotten room has had a higher id than this, whichever version has forgotten it.
     ///
     /// Invariant: `DELETED_ROOMS_MAX - 1` rooms have a last id at least as high as that of every
-    /// forgotten room. [`Chat::delete`] forgets only the lowest of `DELETED_ROOMS_MAX` or more, and
+    /// forgotten room. [`ChatService::delete`] forgets only the lowest of `DELETED_ROOMS_MAX` or more, and
     /// the last id of a room never falls. So the bound needs no state of its own.
     fn forgotten_id_bound(&self) -> u64 {
         if self.rooms.len() < DELETED_ROOMS_MAX {
@@ -401,19 +397,15 @@ impl Chat {
     }
 }
 
-impl Serialize for Chat {
+impl Serialize for ChatService {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         StoredChat::join(&self.rooms, &self.members, &self.closed).serialize(serializer)
     }
 }
 
-impl From<StoredChat<'_>> for Chat {
+impl From<StoredChat<'_>> for ChatService {
     fn from(stored: StoredChat<'_>) -> Self {
         let (rooms, members, closed) = stored.split();
-        Chat { rooms, members, closed }
+        ChatService { rooms, members, closed }
     }
 }
-
-#[doc(hidden)]
-pub use crate::compat::in_machine::*;
-pub use crate::compat::v1::Command;

@@ -95,9 +95,6 @@ fn fnv1a(hash: u64, bytes: &[u8]) -> u64 {
     bytes.iter().fold(hash, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(prime))
 }
 
-#[doc(hidden)]
-pub use crate::compat::in_message::*;
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -187,9 +187,6 @@ fn fitting<'a>(messages: impl Iterator<Item = &'a ChatMessage>, limit: usize) ->
     taken
 }
 
-#[doc(hidden)]
-pub use crate::compat::in_room::*;
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -304,15 +301,5 @@ mod tests {
         }
         assert_eq!((full.first(), full.page(Span::After(0), 9).first), (JUMP, 3));
         assert!(full.messages[0].continues(full.digest(JUMP - 1).chain.unwrap()));
-    }
-
-    #[test]
-    fn a_page_of_500_has_no_gap() {
-        let room = restored(2);
-        let pages = [0, 2, JUMP, u64::MAX]
-            .map(|after| crate::compat::pages::page(&room, Span::After(after), 500));
-        let expected =
-            [(1, vec![1, 2]), (JUMP, vec![JUMP, JUMP + 1]), (1, vec![JUMP + 1]), (1, vec![])];
-        assert_eq!(pages.map(|page| (page.first, ids(&page))), expected);
     }
 }

@@ -46,7 +46,6 @@
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
 mod cli;
-mod compat;
 #[doc(hidden)]
 pub mod demo;
 mod local_cluster;
@@ -65,6 +64,3 @@ pub use subcommands::{
     backup, certs, commands, dash, doctor, drops, init, keys, leader, lease, log, members, migrate,
     serve, snapshot, status, versions,
 };
-
-#[doc(hidden)]
-pub use compat::*;

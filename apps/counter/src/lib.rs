@@ -6,13 +6,8 @@
 //! | [`machine`] | the state machine: commands, queries and replies |
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
-mod compat;
+mod legacy;
 mod load_test;
 pub mod machine;
-mod short_counters;
 
-pub use machine::{Answer, Command, CounterCommand, CounterError, CounterService, Counters, Query};
-pub use short_counters::ShortCounters;
-
-#[doc(hidden)]
-pub use crate::compat::*;
+pub use machine::{Answer, CounterCommand, CounterError, CounterService, Query};

@@ -13,7 +13,7 @@ use paxos_core::{Context, StateMachine};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use crate::compat;
+use crate::legacy;
 
 /// Maximum length of a counter name, in bytes.
 pub const NAME_MAX: usize = 256;
@@ -24,15 +24,12 @@ pub const COUNTERS_MAX: usize = 1_000_000;
 /// Maximum number of counters in one answer to [`Query::List`].
 pub const PAGE_MAX: usize = 1_000;
 
-/// The counter service.
+/// The service: named counters. A counter that does not exist yet has the value 0. Each change
+/// publishes one event: its topic is the counter's name, its content the new value.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(transparent)]
-pub struct CounterService(pub(crate) Counters);
-
-/// Named counters. A counter that does not exist yet has the value 0. Each change publishes one
-/// event: its topic is the counter's name, its content the new value.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Counters {
+// Snapshots contain this name.
+#[serde(rename = "Counters")]
+pub struct CounterService {
     values: BTreeMap<String, u64>,
 }
 
@@ -158,48 +155,36 @@ impl StateMachine for CounterService {
     }
 
     fn apply(&mut self, context: &mut Context<'_>, command: CounterCommand) -> Self::Reply {
-        let counters = &mut self.0;
         match command {
             CounterCommand::Incr { name, by } => {
-                let present = counters.value(&name);
+                let present = self.value(&name);
                 let sum = present.checked_add(by).ok_or(CounterError::Overflow { present, by })?;
-                counters.store(context, name, sum)
+                self.store(context, name, sum)
             }
             CounterCommand::Set { name, value, if_value } => {
-                counters.value_if(&name, if_value)?;
-                counters.store(context, name, value)
+                self.value_if(&name, if_value)?;
+                self.store(context, name, value)
             }
-            CounterCommand::Delete { name, if_value } => counters.delete(context, &name, if_value),
+            CounterCommand::Delete { name, if_value } => self.delete(context, &name, if_value),
         }
     }
 
     fn query(&self, query: Query) -> Answer {
-        self.0.answer(query)
-    }
-
-    fn migrate(part: StoredPart, bytes: &[u8]) -> Option<Vec<u8>> {
-        compat::migration::migrate(part, bytes)
-    }
-}
-
-impl CounterService {
-    /// The counters.
-    pub fn counters(&self) -> &Counters {
-        &self.0
-    }
-}
-
-impl Counters {
-    /// The value of a counter.
-    pub fn value(&self, name: &str) -> u64 {
-        self.values.get(name).copied().unwrap_or(0)
-    }
-
-    pub(crate) fn answer(&self, query: Query) -> Answer {
         match query {
             Query::Get { name } => Answer::Value(self.value(&name)),
             Query::List { after } => Answer::Page(self.page(after.as_deref())),
         }
+    }
+
+    fn migrate(part: StoredPart, bytes: &[u8]) -> Option<Vec<u8>> {
+        legacy::migrate(part, bytes)
+    }
+}
+
+impl CounterService {
+    /// The value of a counter.
+    pub fn value(&self, name: &str) -> u64 {
+        self.values.get(name).copied().unwrap_or(0)
     }
 
     /// Removes a counter, and returns its last value.
@@ -258,7 +243,3 @@ impl Counters {
             .collect()
     }
 }
-
-#[doc(hidden)]
-pub use crate::compat::in_machine::*;
-pub use crate::compat::v1::Command;

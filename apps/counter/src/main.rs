@@ -102,7 +102,6 @@ mod tests {
             "counter torture --clients 8 --ops 10000 --kill-leader-every 2s --history h.jsonl",
             "counter torture --cluster my-cluster/cluster.toml --until-stdin-closes",
             "counter bench --clients 64 --connections 2 --duration 10s --payload 100 -o json",
-            "counter bench --no-short-calls",
             "counter status -o json",
             "counter members list --cluster my-cluster/cluster.toml -o json",
             "counter members add h4:7400 --role voter --identity my-cluster/admin",

@@ -97,10 +97,6 @@ pub struct Bench {
     #[arg(value_parser = clap::value_parser!(u64).range(0..=256))]
     name_bytes: u64,
 
-    /// Has no effect
-    #[arg(long, hide = true)]
-    no_short_calls: bool,
-
     #[command(flatten)]
     common: Common,
 }

@@ -59,6 +59,3 @@ pub fn lock_topic(name: &str) -> String {
 pub fn session_topic(session: LockSession) -> String {
     format!("session/{session}")
 }
-
-#[doc(hidden)]
-pub use crate::compat::in_event::*;

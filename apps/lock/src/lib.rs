@@ -15,12 +15,12 @@
 
 pub mod client;
 pub mod client_info;
-mod compat;
 pub mod error;
 pub mod event;
 mod expiry;
 mod ids;
 mod last_start;
+mod legacy;
 mod limits;
 pub mod locks;
 pub mod machine;
@@ -35,9 +35,6 @@ pub use client::{AcquireError, AcquireOptions, Guard, LockClient, Loss, Wait};
 pub use client_info::ClientInfo;
 pub use error::LockServiceError;
 pub use locks::{IfHeld, LockMode, LockState};
-pub use machine::{Answer, Command, Done, LockCommand, LockService, LockServiceV2, Query};
+pub use machine::{Answer, Done, LockCommand, LockServiceV2, Query};
 pub use session_times::{LockSession, SessionTimes, Token};
 pub use starts::Period;
-
-#[doc(hidden)]
-pub use crate::compat::*;

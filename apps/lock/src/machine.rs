@@ -13,11 +13,11 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::client_info::ClientInfo;
-use crate::compat::migration;
 use crate::error::LockServiceError;
 use crate::event::{LockEvent, lock_topic, session_topic};
 use crate::expiry::{BOUNDED_SINCE, Expiry};
 use crate::ids::{self, LockSession, Token};
+use crate::legacy;
 use crate::locks::{IfHeld, Lock, LockMode, LockState, LockTable, Waiter, is_name};
 use crate::restore_wait;
 use crate::session_times::SessionTimes;
@@ -204,17 +204,14 @@ pub struct WaiterView {
     pub waited_ms: u64,
 }
 
-/// The lock service, from version 2 on.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(transparent)]
-pub struct LockServiceV2(pub(crate) LockService);
-
-/// The sessions and locks.
+/// The service: sessions and locks.
 ///
 /// Invariant: only open sessions hold a lock, and at most one unless all of them share it. Their
 /// token is higher than that of all earlier holders that they did not share the lock with.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct LockService {
+// Snapshots contain this name.
+#[serde(rename = "LockService")]
+pub struct LockServiceV2 {
     pub(crate) sessions: SessionTable,
     locks: LockTable,
     starts: StartTable,
@@ -241,55 +238,54 @@ impl StateMachine for LockServiceV2 {
     }
 
     fn apply(&mut self, context: &mut Context<'_>, command: LockCommand) -> Self::Reply {
-        let state = &mut self.0;
-        let expiry = state.expiry(context);
+        let expiry = self.expiry(context);
         if let LockCommand::Amend { session, ttl, command } = &command {
-            state.sessions.amend(expiry, *session, context.identity, *ttl, command.clone())?;
-            state.note_ttl(context, ttl.unwrap_or_default());
+            self.sessions.amend(expiry, *session, context.identity, *ttl, command.clone())?;
+            self.note_ttl(context, ttl.unwrap_or_default());
         }
-        state.now = context.time;
+        self.now = context.time;
         match command {
             LockCommand::Open { times, client } => {
-                let session = state.sessions.open(context, expiry, times, client)?;
-                state.note_ttl(context, times.ttl);
+                let session = self.sessions.open(context, expiry, times, client)?;
+                self.note_ttl(context, times.ttl);
                 Ok(Done::Opened(session))
             }
             LockCommand::Acquire { session, name, mode, if_held, start } => {
-                state.acquire(context, session, &name, mode, if_held, start).map(Done::State)
+                self.acquire(context, session, &name, mode, if_held, start).map(Done::State)
             }
             LockCommand::Renew { session } => {
-                state.sessions.renew(expiry, session, context.identity)?;
+                self.sessions.renew(expiry, session, context.identity)?;
                 Ok(Done::Renewed)
             }
             LockCommand::Amend { .. } => Ok(Done::Renewed),
             LockCommand::WithdrawStart { session, name } => {
-                state.sessions.renew(expiry, session, context.identity)?;
-                if let Some(lock) = state.locks.get_held(&name)
+                self.sessions.renew(expiry, session, context.identity)?;
+                if let Some(lock) = self.locks.get_held(&name)
                     && lock.holders.contains_key(&session)
                 {
-                    state.starts.withdraw(&name, lock.last);
+                    self.starts.withdraw(&name, lock.last);
                 }
                 Ok(Done::Renewed)
             }
             LockCommand::Release { session, name, token } => {
-                state.release(context, session, name, token)
+                self.release(context, session, name, token)
             }
             LockCommand::Revoke { name } => {
-                let Some(lock) = state.locks.get_held(&name) else {
+                let Some(lock) = self.locks.get_held(&name) else {
                     return Err(LockServiceError::Free { name });
                 };
                 let holders: Vec<_> = lock.holders.keys().copied().collect();
-                if !state.sessions.may_close(&holders, context.identity) {
+                if !self.sessions.may_close(&holders, context.identity) {
                     return Err(LockServiceError::HeldByOther { name });
                 }
-                state.close_sessions(context, &holders);
+                self.close_sessions(context, &holders);
                 Ok(Done::Released)
             }
             LockCommand::Close { session } => {
-                if !migration::may_close(&state.sessions, session, context) {
+                if !legacy::may_close(&self.sessions, session, context) {
                     return Err(LockServiceError::NotYours { session });
                 }
-                match state.close_sessions(context, &[session]) {
+                match self.close_sessions(context, &[session]) {
                     0 => Err(LockServiceError::SessionExpired { session }),
                     _ => Ok(Done::Closed),
                 }
@@ -298,68 +294,68 @@ impl StateMachine for LockServiceV2 {
     }
 
     fn query(&self, query: Query) -> Answer {
-        self.0.answer(None, query)
+        self.answer(None, query)
     }
 
     fn query_at(&self, now: Time, query: Query) -> Answer {
-        self.0.answer(Some(now), query)
+        self.answer(Some(now), query)
     }
 
     fn next_deadline(&self) -> Option<Time> {
-        self.0.first_deadline()
+        let of_wait = restore_wait::next_deadline(&self.locks, self.last_step());
+        self.sessions.next_deadline().into_iter().chain(of_wait).min()
     }
 
     fn on_timer(&mut self, context: &mut Context<'_>) {
-        self.0.now = context.time;
-        let ended = self.0.sessions.expire(self.0.expiry(context));
-        self.0.end_sessions(context, ended, true);
-        for name in restore_wait::end_if_over(&mut self.0.locks, context.time) {
-            self.0.grant_next(context, &name);
+        self.now = context.time;
+        let ended = self.sessions.expire(self.expiry(context));
+        self.end_sessions(context, ended, true);
+        for name in restore_wait::end_if_over(&mut self.locks, context.time) {
+            self.grant_next(context, &name);
         }
     }
 
     /// Extends every session. The deadlines were computed from the time of the previous leader.
     /// That time may lag the new leader's time by the length of the leaderless period.
     fn on_leader_change(&mut self, context: &mut Context<'_>) {
-        let state = &mut self.0;
-        let uncounted = context.time.since(state.last_step());
-        if migration::records_leader_change(context) {
-            state.starts.on_leader_change(context.time);
+        let uncounted = context.time.since(self.last_step());
+        if legacy::records_leader_change(context) {
+            self.starts.on_leader_change(context.time);
         }
-        restore_wait::postpone(&mut state.locks, uncounted);
+        restore_wait::postpone(&mut self.locks, uncounted);
         // The note shows a later restore that this state has had a leader, even at the time 0.
-        state.note_ttl(context, Duration::ZERO);
-        let expiry = state.expiry(context);
+        self.note_ttl(context, Duration::ZERO);
+        let expiry = self.expiry(context);
         if expiry.is_bounded {
-            state.sessions.postpone_all(expiry, uncounted);
+            self.sessions.postpone_all(expiry, uncounted);
         } else {
-            state.sessions.renew_all(expiry);
+            self.sessions.renew_all(expiry);
         }
     }
 
     fn on_upgrade(&mut self, context: &mut Context<'_>, to: u32) {
-        if to == BOUNDED_SINCE && self.0.expiry(context).is_bounded {
-            self.0.now = context.time;
-            self.0.sessions.schedule_tick(self.0.expiry(context));
+        if to == BOUNDED_SINCE && self.expiry(context).is_bounded {
+            self.now = context.time;
+            self.sessions.schedule_tick(self.expiry(context));
         }
         if to == ids::DATED_SINCE {
-            self.0.note_ttl(context, self.0.sessions.longest_ttl());
+            self.note_ttl(context, self.sessions.longest_ttl());
         }
     }
 
     fn on_restore(&mut self, _: u64) {
-        self.0.prepare_restore();
+        self.prepare_restore();
     }
 
     fn migrate(part: StoredPart, bytes: &[u8]) -> Option<Vec<u8>> {
-        migration::migrate(part, bytes)
+        legacy::migrate(part, bytes)
     }
 }
 
-impl LockService {
+impl LockServiceV2 {
     /// Invariant: `now` changes only the durations in the answer. A session holds its locks until
     /// the log ends it, even if no time is left.
-    pub(crate) fn answer(&self, now: Option<Time>, query: Query) -> Answer {
+    fn answer(&self, now: Option<Time>, query: Query) -> Answer {
         let now = now.unwrap_or(self.now);
         match query {
             Query::Show { name } => {
@@ -391,7 +387,7 @@ impl LockService {
     /// Renews every session and begins the wait, because the old cluster may have renewed sessions
     /// and granted locks after the backup. The first leader of the new cluster applies the rules of
     /// its version.
-    pub(crate) fn prepare_restore(&mut self) {
+    fn prepare_restore(&mut self) {
         // A new cluster begins with a restore of the empty state, which has never had a leader.
         if *self == Self::default() {
             return;
@@ -400,12 +396,6 @@ impl LockService {
         let leader_since = self.starts.leader_since();
         self.sessions.renew_all(Expiry { now, leader_since, is_bounded: false });
         restore_wait::begin(&mut self.locks, now, self.sessions.longest_ttl());
-    }
-
-    /// The earliest deadline of the sessions, or of the wait after a restore.
-    pub(crate) fn first_deadline(&self) -> Option<Time> {
-        let of_wait = restore_wait::next_deadline(&self.locks, self.last_step());
-        self.sessions.next_deadline().into_iter().chain(of_wait).min()
     }
 
     /// Older programs cannot read the note, so it needs version 5.
@@ -625,7 +615,7 @@ fn millis(time: Duration) -> u64 {
 }
 
 #[cfg(test)]
-impl LockService {
+impl LockServiceV2 {
     pub(crate) fn check(&self, first_token: u64) {
         self.sessions.check_deadlines(self.starts.leader_since());
         self.locks.check(first_token, |name, session| {
@@ -633,10 +623,6 @@ impl LockService {
         });
     }
 }
-
-#[doc(hidden)]
-pub use crate::compat::in_machine::*;
-pub use crate::compat::v1::Command;
 
 #[cfg(test)]
 mod tests {
@@ -652,9 +638,8 @@ mod tests {
         let opened = service.execute(LockCommand::Open { times, client: ClientInfo::default() });
         let Ok(Done::Opened(session)) = opened else { panic!("{opened:?}") };
         let amend = |ttl| LockCommand::Amend { session, ttl: Some(seconds(ttl)), command: None };
-        let expires = |service: &Local<LockServiceV2>| {
-            service.state().0.sessions.get(session).unwrap().expires
-        };
+        let expires =
+            |service: &Local<LockServiceV2>| service.state().sessions.get(session).unwrap().expires;
         let first = expires(&service);
 
         assert_eq!(service.execute(amend(0)), Err(LockServiceError::BadTimes));

@@ -88,10 +88,8 @@ fn program() -> Program<LockServiceV2> {
 fn main() -> ExitCode {
     paxos_allocator::keep_freed_memory();
     let program = program();
-    let words = commands::compat::output_flag::disambiguate(
-        program.command::<Command>(),
-        env::args_os().collect(),
-    );
+    let words =
+        commands::output_flag::disambiguate(program.command::<Command>(), env::args_os().collect());
     program.run_words(words, run)
 }
 

@@ -6,10 +6,12 @@ use std::time::Duration;
 use actix_web::http::StatusCode;
 use actix_web::web::{Path, ServiceConfig, delete, get, post, put};
 use actix_web::{HttpRequest, HttpResponse};
+use paxos_actors::client::ClientError;
 use paxos_actors::client::{ReadLevel, TopicFilter};
 use paxos_actors::http::{
     Arguments, HttpCaller, HttpError, ReadParameter, Routes, WithSource, answer, answer_from,
 };
+use paxos_actors::service::Rejection;
 use paxos_net::ClientError;
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, OpenApi, ToSchema};
@@ -23,7 +25,6 @@ use lock::{
 };
 
 use crate::amendment::{Amendment, Ttl};
-use crate::commands::compat::requests::{is_too_new, may_be_repeat};
 
 /// The paths and their description.
 pub const ROUTES: Routes =
@@ -287,6 +288,16 @@ async fn renew(
         confirm(&caller, &command).await?;
     }
     Ok(answer(Session { session, warning }))
+}
+
+/// Whether the replies to a request may be stored ones, which prove nothing about the present.
+fn may_be_repeat(request: &HttpRequest) -> bool {
+    request.headers().contains_key("Idempotency-Key")
+}
+
+/// Whether the cluster does not run the version of a command yet.
+fn is_too_new(error: &ClientError) -> bool {
+    matches!(error, ClientError::Rejected(Rejection::TooNew { .. } | Rejection::NotACommand))
 }
 
 /// Closes a session, which releases its locks.

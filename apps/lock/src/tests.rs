@@ -9,7 +9,7 @@ use paxos_core::service::replica::Outcome;
 use paxos_core::{Replica, StateMachine, Time};
 use paxos_testkit::Driver;
 
-use crate::machine::{Command, Done, LockServiceV2, Query};
+use crate::machine::{Done, LockCommand, LockServiceV2, Query};
 use crate::{
     Answer, ClientInfo, IfHeld, LockMode, LockServiceError, LockSession, LockState, SessionTimes,
     Token,
@@ -80,7 +80,7 @@ impl Scenario {
         for event in self.driver.events.drain(..) {
             self.events.push((event.topic, postcard::from_bytes(&event.bytes).unwrap()));
         }
-        self.driver.replica.machine().0.check(self.first_number);
+        self.driver.replica.machine().check(self.first_number);
         outcomes
     }
 
@@ -89,12 +89,12 @@ impl Scenario {
     }
 
     /// Runs a command as the cluster client with this number.
-    fn run_as(&mut self, client: usize, command: &Command) -> Reply {
+    fn run_as(&mut self, client: usize, command: &LockCommand) -> Reply {
         self.sequences[client] += 1;
         self.repeat(client, self.sequences[client], command)
     }
 
-    fn repeat(&mut self, client: usize, sequence: u64, command: &Command) -> Reply {
+    fn repeat(&mut self, client: usize, sequence: u64, command: &LockCommand) -> Reply {
         let command = Bytes::from(postcard::to_stdvec(command).unwrap());
         let session = SessionId(client as u64 + 1);
         match self.operate(client, Operation::Run { session, sequence, command }) {
@@ -103,12 +103,12 @@ impl Scenario {
         }
     }
 
-    fn run(&mut self, command: &Command) -> Reply {
+    fn run(&mut self, command: &LockCommand) -> Reply {
         self.run_as(0, command)
     }
 
     fn open(&mut self) -> LockSession {
-        match self.run(&Command::Open { times: TERMS, client: ClientInfo::default() }) {
+        match self.run(&LockCommand::Open { times: TERMS, client: ClientInfo::default() }) {
             Ok(Done::Opened(session)) => session,
             other => panic!("{other:?}"),
         }
@@ -126,7 +126,7 @@ impl Scenario {
         if_held: IfHeld,
     ) -> Result<LockState, LockServiceError> {
         let command =
-            Command::Acquire { session, name: name.to_owned(), mode, if_held, start: None };
+            LockCommand::Acquire { session, name: name.to_owned(), mode, if_held, start: None };
         match self.run(&command)? {
             Done::State(standing) => Ok(standing),
             other => panic!("{other:?}"),
@@ -134,11 +134,11 @@ impl Scenario {
     }
 
     fn release(&mut self, session: LockSession, name: &str, token: u64) -> Reply {
-        self.run(&Command::Release { session, name: name.to_owned(), token: Token(token) })
+        self.run(&LockCommand::Release { session, name: name.to_owned(), token: Token(token) })
     }
 
     fn renew(&mut self, session: LockSession) -> Reply {
-        self.run(&Command::Renew { session })
+        self.run(&LockCommand::Renew { session })
     }
 
     /// Advances the time by an empty batch.
@@ -183,8 +183,8 @@ impl Scenario {
 }
 
 /// A request for an exclusive lock that waits.
-fn acquire(session: LockSession, name: &str) -> Command {
-    Command::Acquire {
+fn acquire(session: LockSession, name: &str) -> LockCommand {
+    LockCommand::Acquire {
         session,
         name: name.to_owned(),
         mode: LockMode::Exclusive,

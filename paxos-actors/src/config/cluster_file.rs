@@ -243,7 +243,6 @@ codec = "{codec}"
 
 [election]
 # One of: {}. Must be the same on every node.
-# The first three have aliases, which programs before 0.3.0 need: heartbeat, phi, fixed.
 policy = "{}"{}
 # Time between two heartbeats.
 heartbeat_interval = "{}"
@@ -285,7 +284,7 @@ lane_bytes = {}
 values_lane_bytes = {}
 "#,
             ElectionPolicy::ALL.map(ElectionPolicy::full_name).join(", "),
-            election.policy,
+            election.policy.full_name(),
             phi_line(&election.phi),
             format_duration(election.heartbeat_interval),
             format_duration(election.suspect_after),

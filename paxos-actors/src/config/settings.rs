@@ -47,8 +47,6 @@ pub struct NodeSettings {
     /// The node starts although its data directory is on tmpfs or ramfs, which a reboot empties.
     /// For tests. Default: false.
     pub allow_volatile_data: bool,
-    /// Has no effect. Every call into a service runs on the thread of the state machine.
-    pub short_calls: Option<bool>,
     /// Among the nodes that work, one with the highest number leads. Default: 0.
     #[serde(deserialize_with = "priority")]
     pub priority: u8,

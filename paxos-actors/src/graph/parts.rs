@@ -38,7 +38,7 @@ pub(super) fn learner(config: &GraphConfig, run: &Run, recovered: Learner) -> Le
 pub(super) fn election(config: &GraphConfig, run: &Run, seed: u64, now: Time) -> Election {
     let options = config.cluster.election.clone();
     // The leader raises the version of the service only if all nodes offer a higher one.
-    let offered = if config.settings.hold_upgrade { 1 } else { config.service.offered };
+    let offered = if config.settings.hold_upgrade { 1 } else { config.service.version };
     let mut election = roles(config, run).election(options, offered, seed, now);
     if let Some(choice) = config.settings.detector {
         election = election.with_detector_choice(choice);

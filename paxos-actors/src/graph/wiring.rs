@@ -115,7 +115,7 @@ impl Graph {
         let survey = mailboxes.gateway.address().recipient();
         let ingress =
             Ingress::new(router.clone(), leader.clone(), survey, runs.clone(), peers, settings)
-                .with_held_version(config.settings.hold_upgrade.then_some(config.service.offered));
+                .with_held_version(config.settings.hold_upgrade.then_some(config.service.version));
         let listener =
             Listener::open(config, &run, nonce, credentials, &network, ingress, &router)?;
         log.store_runs(runs).map_err(OpenError::from)?;

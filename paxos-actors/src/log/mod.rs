@@ -81,6 +81,3 @@ pub use snapshots::{
 pub use staging::Staging;
 pub(crate) use system::is_in_memory;
 pub use writer::{DiskSpace, Log, LogOptions};
-
-#[doc(hidden)]
-pub use crate::compat::in_log::*;

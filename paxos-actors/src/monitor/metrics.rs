@@ -87,12 +87,9 @@ impl Metrics {
             page.labelled_gauge("paxos_suspicion_level", "peer", &peer, *level as f64 / 1000.0);
         }
         page.counter("paxos_false_suspicions_total", status.false_suspicions);
-        page.counter("paxos_alarms_total", status.alarms);
         page.gauge("paxos_active_alarms", status.alarms as f64);
         let expiry = report.certificate.expires_s;
         page.gauge("paxos_certificate_expiry_timestamp_seconds", expiry as f64);
-        let days = report.certificate.days_left(SystemTime::now());
-        page.gauge("paxos_certificate_days_left", days as f64);
         let validities = self.router.peers.get().map(|peers| peers.links.validities());
         if let Some(from) = validities.into_iter().flatten().map(Validity::warns_from_s).min() {
             page.gauge("paxos_certificate_warning_timestamp_seconds", from as f64);
@@ -106,10 +103,8 @@ impl Metrics {
         let backpressure = &self.router.backpressure;
         let chosen = status.next.0.saturating_sub(1);
         page.gauge("paxos_last_chosen_slot", chosen as f64);
-        page.counter("paxos_chosen_slots_total", chosen);
         let applied = report.next.0.saturating_sub(1);
         page.gauge("paxos_last_applied_slot", applied as f64);
-        page.counter("paxos_applied_slots_total", applied);
         page.counter("paxos_applied_commands_total", gauges.commands());
         page.gauge("paxos_is_witness", f64::from(!report.hosts.contains(&RoleKind::Learner)));
         let lag = status.next.0.saturating_sub(report.next.0);

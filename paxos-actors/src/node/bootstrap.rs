@@ -33,8 +33,6 @@ use crate::log::{
 pub const AUTHORITY_FOLDER: &str = "ca";
 
 pub use self::restore::{init_from, init_from_file, init_from_with};
-#[doc(hidden)]
-pub use crate::compat::in_bootstrap::*;
 pub use crate::config::folders::{CLUSTER_FILE, DATA, node_folder};
 
 /// The options of a new cluster.

@@ -190,7 +190,7 @@ impl NodePlan {
 
     fn new<S: StateMachine>(origin: NodeOrigin, folder: PathBuf, base: MergedSettings) -> Self {
         NodePlan {
-            service: AnyService::newest_of::<S>(),
+            service: AnyService::of::<S>(),
             origin,
             folder,
             data: None,

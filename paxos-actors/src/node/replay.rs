@@ -63,7 +63,7 @@ impl LogReplay {
         snapshot: &Path,
         scratch: &Path,
     ) -> Result<Self, LogReplayError> {
-        Self::of_snapshot(&AnyService::newest_of::<S>(), cluster, snapshot, scratch)
+        Self::of_snapshot(&AnyService::of::<S>(), cluster, snapshot, scratch)
     }
 
     /// The first slot that is not applied.

@@ -61,7 +61,7 @@ impl StoppedNode {
         let _lock = DirectoryLock::acquire_to_read(data)?;
         let (identity, state) = read_any_identity(&mut Directory::new(data))?;
         let node = identity.node;
-        let service = AnyService::newest_of::<S>();
+        let service = AnyService::of::<S>();
         service.check_runs(&identity.genesis.service, identity.genesis.service_version)?;
         let forks = ForkCheck::new(node, &state.ancestry.forks);
         let mut options = GateOptions::new(node, state.ancestry.runs.life().initial_incarnation());

@@ -73,7 +73,7 @@ pub fn try_import<S: StateMachine>(
 
 /// Whether a service keeps its state in a database.
 pub fn uses_database<S: StateMachine>() -> bool {
-    (AnyService::newest_of::<S>().opener)().is_some()
+    (AnyService::of::<S>().opener)().is_some()
 }
 
 /// Writes the database of a snapshot into the new file `to`, which is on the disk of `scratch`.
@@ -100,7 +100,7 @@ pub fn read_plain_file<S: StateMachine>(
     version: Option<u32>,
     scratch: &Path,
 ) -> io::Result<(PathBuf, Option<PlainFileCounts>)> {
-    let replica = empty_replica(&AnyService::newest_of::<S>(), S::VERSION)?;
+    let replica = empty_replica(&AnyService::of::<S>(), S::VERSION)?;
     let mut replay = LogReplay::with_new_database(replica, None, cluster, scratch)?;
     let counts = database_of(&mut *replay.replica).usable()?.read_plain_file(file, version)?;
     Ok((replay.save(scratch).map_err(io::Error::other)?, counts))
@@ -159,7 +159,7 @@ fn import<S: StateMachine>(
     scratch: &Path,
 ) -> Result<ImportedDatabase, TrialFailure> {
     let failed = |error| TrialFailure::of(error, scratch);
-    let service = AnyService::newest_of::<S>();
+    let service = AnyService::of::<S>();
     let written = service_of_snapshot(&content.state);
     let (name, version) = written.map_err(io::Error::other).map_err(failed)?;
     service.check_runs(&name, version).map_err(|error| TrialFailure::Untried(error.to_string()))?;

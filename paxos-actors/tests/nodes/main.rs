@@ -3,7 +3,6 @@
 
 mod blocked_stop;
 mod cluster;
-mod compat;
 mod database;
 mod election_policy;
 mod external_detector;

@@ -19,9 +19,6 @@ use crate::protocol::routing::{Envelope, Message};
 use crate::protocol::value::Value;
 use crate::protocol::vote_fetch::VoteFetch;
 
-#[doc(hidden)]
-pub use crate::compat::in_effect::*;
-
 /// A role as its driver sees it: it takes inputs, returns effects and has one deadline.
 ///
 /// **The rules for a driver:**

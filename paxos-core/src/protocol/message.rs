@@ -10,8 +10,6 @@ use crate::protocol::value::Value;
 
 #[doc(hidden)]
 pub use crate::base::ids::Manifest;
-#[doc(hidden)]
-pub use crate::compat::in_message::*;
 
 /// Messages to an acceptor. The proposer repeats all of them after a timeout.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]

@@ -46,11 +46,8 @@ use crate::service::default_methods;
 ///   [`STREAMS_SNAPSHOTS`](Self::STREAMS_SNAPSHOTS) control how the state is stored.
 ///   [`on_restore`](Self::on_restore) prepares a backup for a new cluster.
 /// - **Versions of the service:** [`VERSION`](Self::VERSION),
-///   [`introduced_in`](Self::introduced_in), [`on_upgrade`](Self::on_upgrade) and
-///   [`with_newest`](Self::with_newest) let a running cluster [change](#changing-a-service).
-/// - **Items for older releases**, which a new service does not need: [`migrate`](Self::migrate),
-///   [`due`](Self::due), [`wake`](Self::wake), [`ended`](Self::ended), [`led`](Self::led),
-///   [`HAS_SHORT_CALLS`](Self::HAS_SHORT_CALLS) and [`is_short_query`](Self::is_short_query).
+///   [`introduced_in`](Self::introduced_in) and [`on_upgrade`](Self::on_upgrade) let a running
+///   cluster [change](#changing-a-service). [`migrate`](Self::migrate) converts data of format 2.
 ///
 /// The trait also has hidden items for the framework. A service that wraps another one forwards
 /// those and the others with [`forward_state_machine!`](crate::forward_state_machine).
@@ -212,9 +209,8 @@ pub trait StateMachine: Default + Serialize + DeserializeOwned + Send + 'static 
     // Timers and other hooks
 
     /// The replicated time at which to call [`on_timer`](Self::on_timer). Default: never.
-    #[allow(deprecated, reason = "a service may implement the old hook")]
     fn next_deadline(&self) -> Option<Time> {
-        self.due()
+        None
     }
 
     /// Called when replicated time has reached [`next_deadline`](Self::next_deadline), before the
@@ -222,17 +218,15 @@ pub trait StateMachine: Default + Serialize + DeserializeOwned + Send + 'static 
     /// new one has passed too, `on_timer` is called again. A deadline that stays in the past causes
     /// one call per batch. If such a call changes nothing after 10 s, the node reports
     /// `hook_fails`. Default: does nothing.
-    #[allow(deprecated, reason = "a service may implement the old hook")]
     fn on_timer(&mut self, context: &mut Context<'_>) {
-        self.wake(context);
+        let _ = context;
     }
 
     /// Called when a client's session has ended: the client closed it, it expired, or it made room
     /// for another one. The place to release what the session holds, such as locks. Default: does
     /// nothing.
-    #[allow(deprecated, reason = "a service may implement the old hook")]
     fn on_session_end(&mut self, context: &mut Context<'_>, session: SessionId) {
-        self.ended(context, session);
+        let _ = (context, session);
     }
 
     /// Called for the first batch, and when another leader stamped the previous batch. The clocks
@@ -240,9 +234,8 @@ pub trait StateMachine: Default + Serialize + DeserializeOwned + Send + 'static 
     /// extend its deadlines (Burrows, *The Chubby lock service*, OSDI 2006, section 2.9). Between
     /// two calls, the clock of one leader advances replicated time. A late batch of an earlier
     /// leader causes two calls: one for it and one for the batch after it. Default: does nothing.
-    #[allow(deprecated, reason = "a service may implement the old hook")]
     fn on_leader_change(&mut self, context: &mut Context<'_>) {
-        self.led(context);
+        let _ = context;
     }
 
     // Snapshots and backups
@@ -330,58 +323,12 @@ pub trait StateMachine: Default + Serialize + DeserializeOwned + Send + 'static 
         let _ = (context, to);
     }
 
-    /// Calls the visitor with the type that has the newest version of this service. Default: this
-    /// type.
-    ///
-    /// A library needs this if it has released a type and cannot change its commands. The newer
-    /// type encodes the state as this one does, and its commands begin with the same variants. A
-    /// node of this type then runs the newer one, but keeps its cluster at the present version.
-    fn with_newest<V: ServiceVisitor>(visitor: V) -> V::Output {
-        visitor.visit::<Self>()
-    }
-
-    // Items for older releases
-
-    /// Converts bytes that release 24bdc03 stored into the form of version 1 of the service; `None`
-    /// if they cannot be decoded. A service needs this only if its types have changed since:
-    /// see [`migrated::convert`](crate::extension::migrated::convert). Default: keeps the bytes.
+    /// Converts bytes of data format 2 into the form of version 1 of the service; `None` if they
+    /// cannot be decoded. A service needs this only if it has such data, and its types have changed
+    /// since: see [`convert`](crate::migrated::convert). Default: keeps the bytes.
     fn migrate(part: StoredPart, bytes: &[u8]) -> Option<Vec<u8>> {
         let _ = part;
         Some(bytes.to_vec())
-    }
-
-    /// The old name of [`next_deadline`](Self::next_deadline). Its default calls this.
-    #[deprecated(note = "use `next_deadline`")]
-    fn due(&self) -> Option<Time> {
-        None
-    }
-
-    /// The old name of [`on_timer`](Self::on_timer). Its default calls this.
-    #[deprecated(note = "use `on_timer`")]
-    fn wake(&mut self, context: &mut Context<'_>) {
-        let _ = context;
-    }
-
-    /// The old name of [`on_session_end`](Self::on_session_end). Its default calls this.
-    #[deprecated(note = "use `on_session_end`")]
-    fn ended(&mut self, context: &mut Context<'_>, session: SessionId) {
-        let _ = (context, session);
-    }
-
-    /// The old name of [`on_leader_change`](Self::on_leader_change). Its default calls this.
-    #[deprecated(note = "use `on_leader_change`")]
-    fn led(&mut self, context: &mut Context<'_>) {
-        let _ = context;
-    }
-
-    /// Has no effect: every call runs on the thread of the state machine. It remains so that
-    /// services of release 0.3.0 compile.
-    const HAS_SHORT_CALLS: bool = false;
-
-    /// Has no effect: a node never calls it. It remains so that services of release 0.3.0 compile.
-    fn is_short_query(query: &Self::Query) -> bool {
-        let _ = query;
-        true
     }
 
     // Hidden items, which only the framework implements and calls
@@ -466,29 +413,6 @@ pub trait StateMachine: Default + Serialize + DeserializeOwned + Send + 'static 
     /// An unchanged digest then shows that a call of `on_timer` has changed nothing.
     #[doc(hidden)]
     const DIGESTS_ALL_WRITES: bool = false;
-}
-
-/// A function of the type of a service, for [`StateMachine::with_newest`].
-pub trait ServiceVisitor {
-    /// Its result.
-    type Output;
-
-    /// Calls the function.
-    fn visit<S: StateMachine>(self) -> Self::Output;
-}
-
-/// The [version](StateMachine::VERSION) of the [newest type](StateMachine::with_newest) of a
-/// service.
-pub fn newest_version<S: StateMachine>() -> u32 {
-    struct VersionOf;
-    impl ServiceVisitor for VersionOf {
-        type Output = u32;
-
-        fn visit<S: StateMachine>(self) -> u32 {
-            S::VERSION
-        }
-    }
-    S::with_newest(VersionOf)
 }
 
 /// The bytes are not a valid snapshot.

@@ -1,5 +1,4 @@
 //! `forward_state_machine!`: a wrapper behaves as its inner service, except in its own items.
-#![allow(deprecated, reason = "the old hooks are forwarded too")]
 
 use std::any::{Any, type_name};
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,7 +27,6 @@ impl StateMachine for Complete {
     const VERSION: u32 = 7;
     const ENCODING: Encoding = Encoding::SelfDescribing;
     const STREAMS_SNAPSHOTS: bool = false;
-    const HAS_SHORT_CALLS: bool = true;
     const HAS_PLAIN_FILES: bool = true;
     const DIGESTS_ALL_WRITES: bool = true;
 
@@ -76,32 +74,16 @@ impl StateMachine for Complete {
         Some(Time(1))
     }
 
-    fn due(&self) -> Option<Time> {
-        Some(Time(2))
-    }
-
     fn on_timer(&mut self, _: &mut Context<'_>) {
         self.0 = "on_timer".to_owned();
-    }
-
-    fn wake(&mut self, _: &mut Context<'_>) {
-        self.0 = "wake".to_owned();
     }
 
     fn on_session_end(&mut self, _: &mut Context<'_>, session: SessionId) {
         self.0 = format!("on_session_end {session}");
     }
 
-    fn ended(&mut self, _: &mut Context<'_>, session: SessionId) {
-        self.0 = format!("ended {session}");
-    }
-
     fn on_leader_change(&mut self, _: &mut Context<'_>) {
         self.0 = "on_leader_change".to_owned();
-    }
-
-    fn led(&mut self, _: &mut Context<'_>) {
-        self.0 = "led".to_owned();
     }
 
     fn on_restore(&mut self, first_number: u64) {
@@ -114,10 +96,6 @@ impl StateMachine for Complete {
 
     fn introduced_in(command: &u8) -> u32 {
         u32::from(*command)
-    }
-
-    fn is_short_query(_: &u16) -> bool {
-        false
     }
 
     fn migrate(_: StoredPart, _: &[u8]) -> Option<Vec<u8>> {
@@ -171,7 +149,6 @@ fn results<S: StateMachine<Command = u8, Query = u16>>() -> BTreeMap<&'static st
         ("VERSION", json(S::VERSION)),
         ("ENCODING", json(S::ENCODING)),
         ("STREAMS_SNAPSHOTS", json(S::STREAMS_SNAPSHOTS)),
-        ("HAS_SHORT_CALLS", json(S::HAS_SHORT_CALLS)),
         ("HAS_PLAIN_FILES", json(S::HAS_PLAIN_FILES)),
         ("DIGESTS_ALL_WRITES", json(S::DIGESTS_ALL_WRITES)),
         ("apply", json(new().apply(context, 3))),
@@ -185,17 +162,12 @@ fn results<S: StateMachine<Command = u8, Query = u16>>() -> BTreeMap<&'static st
         ("allows", json(new().allows(caller, Access::Command(&3)))),
         ("allows_command", json(new().allows_command(context, &3))),
         ("next_deadline", json(new().next_deadline())),
-        ("due", json(new().due())),
         ("on_timer", state_after::<S>(|state| state.on_timer(context))),
-        ("wake", state_after::<S>(|state| state.wake(context))),
         ("on_session_end", state_after::<S>(|state| state.on_session_end(context, SessionId(6)))),
-        ("ended", state_after::<S>(|state| state.ended(context, SessionId(6)))),
         ("on_leader_change", state_after::<S>(|state| state.on_leader_change(context))),
-        ("led", state_after::<S>(|state| state.led(context))),
         ("on_restore", state_after::<S>(|state| state.on_restore(8))),
         ("on_upgrade", state_after::<S>(|state| state.on_upgrade(context, 2))),
         ("introduced_in", json(S::introduced_in(&3))),
-        ("is_short_query", json(S::is_short_query(&4))),
         ("migrate", json(S::migrate(StoredPart::State, b"old"))),
         ("snapshot", json(new().snapshot(2))),
         ("restore", json(S::restore(b"stored", 2).ok())),
@@ -310,7 +282,7 @@ fn a_node_does_not_stream_past_the_own_snapshot_of_a_wrapper() {
 #[test]
 fn a_hook_that_is_named_and_not_implemented_does_nothing() {
     wrapper!(NoTimer { forward_state_machine!(self.0: Complete, except next_deadline, on_timer); });
-    assert_eq!(differences::<NoTimer>(), ["due", "next_deadline", "on_timer", "wake"]);
+    assert_eq!(differences::<NoTimer>(), ["next_deadline", "on_timer"]);
     assert_eq!(NoTimer::default().next_deadline(), None);
 }
 

@@ -1,12 +1,8 @@
-//! What the core keeps for the data and the programs of release 24bdc03.
-
-use std::time::Duration;
+//! What the core keeps for the data of release 24bdc03.
 
 use paxos_core::migrated::{MigratedBatch, MigratedOperation, StoredPart, command_hash};
-use paxos_core::roles::election::peers::PeerTable;
 use paxos_core::{
-    Ballot, Batch, ExtendedEntry, Heartbeat, NodeId, Replica, SessionId, Slot, StateMachine, Time,
-    Value,
+    Ballot, Batch, ExtendedEntry, Replica, SessionId, Slot, StateMachine, Time, Value,
 };
 
 use crate::sum::Sum;
@@ -33,17 +29,4 @@ fn a_migrated_command_runs_once_and_only_while_its_session_is_open() {
     let applied = replica.apply(Slot::FIRST, &batch).unwrap();
     assert_eq!((replica.machine().0, replica.time()), (25, Time(7)));
     assert_eq!(applied.events.len(), 2);
-}
-
-#[test]
-#[allow(deprecated, reason = "released programs use these names")]
-fn the_old_names_of_the_peer_table_work() {
-    let mut peers = PeerTable::new(NodeId(1), genesis(), Duration::from_secs(1));
-    let heartbeat = Heartbeat { can_lead: false, ..Heartbeat::default() };
-    assert!(peers.may_lead() && peers.campaigns(NodeId(2)));
-    assert!(!peers.quorum_hears_no_leader(Time(4)));
-    assert!(peers.hear(Time(5), NodeId(2), &heartbeat));
-    assert!(!peers.hear(Time(6), NodeId(2), &heartbeat), "a duplicate");
-    assert_eq!([2, 3].map(|node| peers.heard_at(NodeId(node))), [Some(Time(5)), None]);
-    assert!(peers.quorum_hears_no_leader(Time(7)) && !peers.campaigns(NodeId(2)));
 }

@@ -15,9 +15,6 @@ pub use crate::pki::leaf::{
     AUTHORITY_FILE, AUTHORITY_KEY_FILE, CERTIFICATE_FILE, EARLIER_FILE, KEY_FILE, Leaf,
 };
 
-#[doc(hidden)]
-pub use crate::compat::in_certs::*;
-
 /// Why certificates could not be created, saved or loaded.
 #[derive(Debug, Error)]
 #[non_exhaustive]

@@ -9,9 +9,6 @@ use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::GeneralName;
 use x509_parser::prelude::FromDer;
 
-#[doc(hidden)]
-pub use crate::compat::in_identity::*;
-
 const SCHEME: &str = "paxos://";
 const NAME_MAX: usize = 64;
 

@@ -6,7 +6,7 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use counter::{Answer, Command, CounterError, Counters, Query};
+use counter::{Answer, CounterCommand, CounterError, CounterService, Query};
 use paxos_core::{ReadLevel, SessionId};
 use paxos_net::client::{Client, ClientConfig, ClientError};
 use paxos_simulator::checkers::counter_history::{Action, Call, check};
@@ -133,7 +133,7 @@ impl Worker {
     }
 
     async fn increment(&self, client: &Client, session: SessionId, sequence: u64) -> u64 {
-        let command = Command::Incr { name: self.counter.clone(), by: 1 };
+        let command = CounterCommand::Incr { name: self.counter.clone(), by: 1 };
         let bytes = Bytes::from(postcard::to_stdvec(&command).expect("a command can be encoded"));
         let reply = retry(|| client.execute_in(session, sequence, bytes.clone())).await;
         let reply: Result<u64, CounterError> =
@@ -143,7 +143,7 @@ impl Worker {
 
     async fn read(&self, client: &Client) -> u64 {
         let query = Query::Get { name: self.counter.clone() };
-        let attempt = || client.query_as::<Counters>(&query, ReadLevel::Linearizable);
+        let attempt = || client.query_as::<CounterService>(&query, ReadLevel::Linearizable);
         match retry(attempt).await.answer {
             Answer::Value(value) => value,
             Answer::Page(page) => panic!("{page:?} is not a value"),

@@ -1,6 +1,6 @@
 //! Grows a large state with small commands: adding N to the counter `ballast` stores N kB.
 
-use counter::Command;
+use crate::Command;
 use paxos_actors::Context;
 use paxos_core::Random;
 

@@ -7,8 +7,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use crate::Command;
 use counter::machine::PAGE_MAX;
-use counter::{Answer, Command, CounterError, Counters, Query};
+use counter::{Answer, CounterError, CounterService, Query};
 use disk_kv::{Store, StoreConfig, StoreQuery};
 use paxos_actors::{Context, DiskStateMachine, StateMachine, Time};
 
@@ -59,7 +60,7 @@ impl DiskCounters {
 }
 
 impl DiskStateMachine for DiskCounters {
-    const NAME: &'static str = Counters::NAME;
+    const NAME: &'static str = CounterService::NAME;
     type Config = DatabaseFaults;
     type View = <Store as DiskStateMachine>::View;
     type Command = Command;

@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use crate::Command;
 use counter::machine::PAGE_MAX;
-use counter::{Answer, Command, CounterError, Counters, Query};
+use counter::{Answer, CounterError, CounterService, Query};
 use paxos_actors::{Context, StateMachine, Time};
 use serde::{Deserialize, Serialize};
 
@@ -21,7 +22,7 @@ pub struct MemoryCounters {
 }
 
 impl StateMachine for MemoryCounters {
-    const NAME: &'static str = Counters::NAME;
+    const NAME: &'static str = CounterService::NAME;
     const STREAMS_SNAPSHOTS: bool = true;
     type Command = Command;
     type Reply = Result<u64, CounterError>;

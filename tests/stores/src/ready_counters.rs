@@ -1,7 +1,8 @@
 //! The service `counter` on the ready stores, so that its clients and its tests can use them.
 
+use crate::Command;
 use counter::machine::PAGE_MAX;
-use counter::{Answer, Command, CounterError, Counters, Query};
+use counter::{Answer, CounterError, CounterService, Query};
 use paxos_actors::{Context, Encoding, ServiceRefusal, StateMachine};
 use paxos_kv::{KvReader, KvService, KvTransaction, QueryContext};
 use paxos_sqlite::rusqlite::{self, OptionalExtension, ffi};
@@ -16,7 +17,7 @@ pub struct ReadyCounters;
 type Reply = Result<u64, CounterError>;
 
 impl KvService for ReadyCounters {
-    const NAME: &'static str = Counters::NAME;
+    const NAME: &'static str = CounterService::NAME;
     const ENCODING: Encoding = Encoding::Compact;
     type Command = Command;
     type Reply = Reply;
@@ -54,7 +55,7 @@ impl KvService for ReadyCounters {
 }
 
 impl SqlService for ReadyCounters {
-    const NAME: &'static str = Counters::NAME;
+    const NAME: &'static str = CounterService::NAME;
     const ENCODING: Encoding = Encoding::Compact;
     type Command = Command;
     type Reply = Reply;

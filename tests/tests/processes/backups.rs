@@ -4,7 +4,7 @@
 use std::fs;
 use std::path::Path;
 
-use counter::{Answer, Counters, Query};
+use counter::{Answer, CounterService, Query};
 use paxos_actors::ClusterFile;
 use paxos_actors::log::Snapshots;
 use paxos_core::{Replica, StateMachine};
@@ -23,7 +23,7 @@ pub fn value_in_snapshot(cluster_file: &Path, snapshot: &Path, counter: &str) ->
     let file = ClusterFile::load(cluster_file).unwrap();
     let bytes = fs::read(snapshot).unwrap();
     let (_, state) = Snapshots::state_of(file.cluster, bytes).unwrap();
-    let replica = Replica::<Counters>::restore(&state).unwrap();
+    let replica = Replica::<CounterService>::restore(&state).unwrap();
     match replica.machine().query(Query::Get { name: counter.to_owned() }) {
         Answer::Value(value) => value,
         Answer::Page(page) => panic!("{page:?} is not a value"),

@@ -3,7 +3,7 @@
 use std::io::{Write, read_to_string};
 use std::net::TcpStream;
 
-use counter::{Command, Counters};
+use counter::{CounterCommand, CounterService};
 use paxos_core::internal::CommandPlace;
 use paxos_core::{IdempotencyKey, NodeId, Slot};
 use paxos_net::internal::read_failure;
@@ -47,8 +47,8 @@ fn await_answer(cluster: &Cluster, path: &str, texts: &[&str]) {
     });
 }
 
-fn incr(name: &str) -> Command {
-    Command::Incr { name: name.to_owned(), by: 1 }
+fn incr(name: &str) -> CounterCommand {
+    CounterCommand::Incr { name: name.to_owned(), by: 1 }
 }
 
 fn with_client(cluster: &Cluster, calls: impl AsyncFnOnce(&Client)) {
@@ -69,13 +69,16 @@ fn the_caller_and_every_display_learn_of_a_drop() {
     let mut nodes = FailingCluster::started("memory");
     let cluster = &nodes.cluster;
     with_client(cluster, async |client| {
-        let counters = client.typed::<Counters>().unwrap();
+        let counters = client.typed::<CounterService>().unwrap();
         let session = client.open().await.unwrap();
         for _ in 0..2 {
             let dropped = Err(ClientError::Dropped);
             assert_eq!(counters.execute_in(session, 1, &incr("panic")).await, dropped);
             let key = IdempotencyKey::new("key", b"");
-            assert_eq!(client.execute_once_as::<Counters>(key, &incr("panic")).await, dropped);
+            assert_eq!(
+                client.execute_once_as::<CounterService>(key, &incr("panic")).await,
+                dropped
+            );
         }
         let error = counters.execute(&incr("panic")).await.unwrap_err();
         assert!(error.certainly_not_applied() && !error.may_be_temporary(), "{error}");
@@ -133,7 +136,7 @@ fn an_admin_reads_a_command_beyond_a_frame_from_the_only_node_that_has_it() {
     let cluster = &nodes.cluster;
     let command = incr(&format!("abort-{}", "\u{1b}\u{1b}\"\u{202e}".repeat(90_000)));
     with_client(cluster, async |client| {
-        assert_eq!(client.execute_as::<Counters>(&command).await, Err(ClientError::Dropped));
+        assert_eq!(client.execute_as::<CounterService>(&command).await, Err(ClientError::Dropped));
     });
     let dropped = first_drop(cluster);
     let [slot, index] = ["slot", "index"].map(|field| dropped[field].as_u64().unwrap());
@@ -143,7 +146,9 @@ fn an_admin_reads_a_command_beyond_a_frame_from_the_only_node_that_has_it() {
     }
     let text = await_output(cluster, &format!("drops show {slot}"), 0, "without a message");
     assert!(!text.contains(['\u{1b}', '\u{202e}']));
-    assert!(serde_json::from_str::<Command>(text.lines().last().unwrap()).unwrap() == command);
+    assert!(
+        serde_json::from_str::<CounterCommand>(text.lines().last().unwrap()).unwrap() == command
+    );
 }
 
 #[test]

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::Path;
 
-use counter::{Command, Counters};
+use counter::{CounterCommand, CounterService};
 use paxos_app::options::with_client;
 use paxos_core::{IdempotencyKey, Position, Slot, TopicFilter};
 use paxos_net::FailedCommand;
@@ -63,7 +63,9 @@ fn failed_slot(nodes: &FailingCluster, name: &str) -> Slot {
 fn events_at(nodes: &FailingCluster, node: u64) -> BTreeMap<String, Slot> {
     let events = with_client(nodes.cluster.client_config_via(node), async |client| {
         let last = format!("last-{}", client.read_index().await?.0);
-        client.execute_as::<Counters>(&Command::Incr { name: last.clone(), by: 1 }).await??;
+        client
+            .execute_as::<CounterService>(&CounterCommand::Incr { name: last.clone(), by: 1 })
+            .await??;
         let topics = vec![TopicFilter::Prefix(String::new())];
         let mut watcher = client.watch(topics, Position::start_of(Slot::FIRST));
         let mut events = BTreeMap::new();
@@ -84,9 +86,9 @@ fn send_together(nodes: &FailingCluster, names: &[String; 4]) -> [Option<u64>; 4
     let replies = with_client(config, async |client| {
         client.read_index().await?;
         let send = async |index: usize| {
-            let command = Command::Incr { name: names[index].clone(), by: 1 };
+            let command = CounterCommand::Incr { name: names[index].clone(), by: 1 };
             let key = IdempotencyKey::new(&names[index], b"");
-            match client.execute_once_as::<Counters>(key, &command).await {
+            match client.execute_once_as::<CounterService>(key, &command).await {
                 Err(ClientError::Dropped) => None,
                 reply => Some(reply.unwrap().unwrap()),
             }

@@ -4,7 +4,7 @@
 use std::net::UdpSocket;
 
 use bytes::Bytes;
-use counter::{Command, Counters};
+use counter::{CounterCommand, CounterService};
 use paxos_core::{Operation, Rejection, SessionId};
 use paxos_net::Limits;
 use paxos_net::client::{Client, ClientConfig};
@@ -126,7 +126,7 @@ fn sec15_a_client_that_floods_a_node_gets_busy_and_delays_no_other_client() {
 }
 
 fn flood() -> Vec<ClientRequest> {
-    let command = Command::Incr { name: "x".repeat(PAYLOAD), by: 1 };
+    let command = CounterCommand::Incr { name: "x".repeat(PAYLOAD), by: 1 };
     let command = Bytes::from(postcard::to_stdvec(&command).unwrap());
     let request = |id| {
         let command = command.clone();
@@ -147,8 +147,8 @@ fn hundreds_of_connections_can_share_a_certificate() {
         let client = Client::new(config).unwrap();
         // Calls use the connections in turn, so each one is opened.
         for _ in 0..CONNECTIONS {
-            let command = Command::Incr { name: "hits".to_owned(), by: 1 };
-            client.execute_as::<Counters>(&command).await.unwrap().unwrap();
+            let command = CounterCommand::Incr { name: "hits".to_owned(), by: 1 };
+            client.execute_as::<CounterService>(&command).await.unwrap().unwrap();
         }
         client.close().await;
     });

@@ -106,7 +106,7 @@ async fn requests_have_a_size_limit_and_belong_to_one_client() {
 
     let session = client.open().await.unwrap();
     let command = |by| {
-        let command = counter::Command::Incr { name: "hits".to_owned(), by };
+        let command = counter::CounterCommand::Incr { name: "hits".to_owned(), by };
         postcard::to_stdvec(&command).unwrap().into()
     };
     let first = client.execute_in(session, 1, command(1)).await.unwrap();

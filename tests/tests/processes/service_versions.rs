@@ -1,11 +1,7 @@
-//! The example services rise from version 1 to 2, and their released types keep working.
+//! The example services rise to their newest version once no node holds the upgrade.
 
 use std::fs;
 
-use chat::Chat;
-use counter::Counters;
-use lock::LockService;
-use paxos_actors::{Node, NodeHandle, NodeId, StateMachine};
 use paxos_tests::processes::{Cluster, until};
 
 use crate::http_client::send;
@@ -15,49 +11,18 @@ fn restored_from_056cc99(app: &'static str) -> Cluster {
     Cluster::with_http(app, &["restore", &backup])
 }
 
-/// Starts nodes 2 and 3, and node 1 within this process.
-async fn start_with<S: StateMachine>(cluster: &mut Cluster) -> NodeHandle {
-    let node =
-        Node::<S>::builder(cluster.file(), NodeId(1)).allow_volatile_data().spawn().await.unwrap();
-    cluster.start(2);
-    cluster.start(3);
-    node
-}
-
-async fn check_runs_version_2<S: StateMachine>(create: &str, body: &str, request: &str) {
-    let mut cluster = Cluster::with_http(S::NAME, &["init"]);
-    let node = start_with::<S>(&mut cluster).await;
-    let created = send(cluster.http_address(2), create, "1", body);
-    assert_eq!(created.status, 200);
-    let request = &request.replace("SESSION", &created.body["session"].to_string());
-    let body = if request.starts_with("PUT") { r#"{"ttl":900}"# } else { "" };
-    let answer = send(cluster.http_address(2), request, "2", body);
-    assert!(answer.status == 200 && answer.body["warning"].is_null(), "{answer:?}");
-    cluster.await_caught_up();
-    node.stop().await;
-}
-
-#[tokio::test]
-async fn nodes_of_the_released_types_apply_the_commands_of_version_2() {
-    check_runs_version_2::<Counters>("POST /v1/counters/a/incr", "", "DELETE /v1/counters/a").await;
-    let message = r#"{"name":"ada","text":"hi"}"#;
-    check_runs_version_2::<Chat>("POST /v1/rooms/a/messages", message, "DELETE /v1/rooms/a").await;
-    check_runs_version_2::<LockService>(
-        "POST /v1/locks/a",
-        r#"{"ttl":600}"#,
-        "PUT /v1/sessions/SESSION",
-    )
-    .await;
-}
-
-#[tokio::test]
-async fn a_cluster_rises_once_no_node_has_the_released_type() {
+#[test]
+fn a_new_command_is_refused_until_the_cluster_rises() {
     let mut cluster = restored_from_056cc99("counter");
-    let node = start_with::<Counters>(&mut cluster).await;
+    let settings = cluster.node_folder(1).join("settings.toml");
+    fs::write(&settings, "hold_upgrade = true").unwrap();
+    cluster.start_all();
     cluster.incr("new", 5);
     cluster.await_caught_up();
     cluster.run(&["delete", "new"]).assert_error(75, &["version 2"]);
-    node.stop().await;
+
+    fs::remove_file(settings).unwrap();
+    cluster.kill(1);
     cluster.start(1);
     until("the counter is deleted", || cluster.run(&["delete", "new"]).ok());
     assert_eq!(cluster.get_via("new", 1), 0);

@@ -21,6 +21,9 @@ const REPEATABLE: [&str; 4] = ["--request-id", "--idempotency-key", "keys show",
 /// Fields that are present or not, depending on the course of elections.
 const OPTIONAL: [&str; 4] = ["behind_ms", "detect_ms", "elect_ms", "ready_ms"];
 
+/// The JSON of a lock had this field beside `holders`, for scripts of release 24bdc03.
+const REMOVED: &str = "holder";
+
 #[derive(Deserialize)]
 struct Recorded {
     line: String,
@@ -78,9 +81,6 @@ pub fn assert_same_values_with_new_tokens(cluster: &SampleCluster, file: &Path) 
             for (lock, new) in locks.zip(new[0]["locks"].as_array().unwrap()) {
                 if lock["name"] == "snapshot" || lock["name"] == "tail" {
                     renumber(&mut lock["last"], &new["last"]);
-                    if let Some(holder) = lock.get_mut("holder") {
-                        holder["token"] = new["last"].clone();
-                    }
                 }
             }
         }
@@ -133,7 +133,7 @@ pub fn is_kept(old: &Value, new: &Value) -> bool {
 }
 
 fn required(object: &Map<String, Value>) -> impl Iterator<Item = (&String, &Value)> {
-    object.iter().filter(|(key, _)| !OPTIONAL.contains(&key.as_str()))
+    object.iter().filter(|(key, _)| !OPTIONAL.contains(&key.as_str()) && *key != REMOVED)
 }
 
 /// The paths of all fields, such as `.nodes[].role`.
@@ -155,10 +155,10 @@ fn fields(value: &Value) -> BTreeSet<String> {
 
 #[test]
 fn only_new_fields_and_volatile_values_may_differ() {
-    let old = json!([{ "slot": 1, "holder": { "token": 2 } }]);
-    assert!(is_kept(&old, &json!([{ "slot": 9, "holder": { "token": 2, "more": 0 } }])));
-    assert!(!is_kept(&old, &json!([{ "slot": 1, "holder": { "token": 3 } }])));
-    assert!(!is_kept(&old, &json!([{ "holder": { "token": 2 } }])));
+    let old = json!([{ "slot": 1, "grant": { "token": 2 } }]);
+    assert!(is_kept(&old, &json!([{ "slot": 9, "grant": { "token": 2, "more": 0 } }])));
+    assert!(!is_kept(&old, &json!([{ "slot": 1, "grant": { "token": 3 } }])));
+    assert!(!is_kept(&old, &json!([{ "grant": { "token": 2 } }])));
     assert!(!is_kept(&old, &json!([])));
-    assert_eq!(Vec::from_iter(fields(&old)), ["[].holder", "[].holder.token", "[].slot"]);
+    assert_eq!(Vec::from_iter(fields(&old)), ["[].grant", "[].grant.token", "[].slot"]);
 }

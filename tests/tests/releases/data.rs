@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use lock::{Command, LockService, LockServiceError, LockSession};
+use lock::{LockCommand, LockServiceError, LockServiceV2, LockSession};
 use paxos_actors::log::Snapshots;
 use paxos_core::{Life, Replica, SessionId, StateMachine};
 use paxos_net::Client;
@@ -202,9 +202,9 @@ async fn stored_error_replies_of_the_lock_service_are_kept() {
     {
         let session = LockSession(session);
         let client = Client::new(cluster.client_config(identity)).unwrap();
-        let renew = postcard::to_stdvec(&Command::Renew { session }).unwrap();
+        let renew = postcard::to_stdvec(&LockCommand::Renew { session }).unwrap();
         let reply = client.execute_in(SessionId(client_session), 1, renew.into()).await.unwrap();
-        let reply: <LockService as StateMachine>::Reply = postcard::from_bytes(&reply).unwrap();
+        let reply: <LockServiceV2 as StateMachine>::Reply = postcard::from_bytes(&reply).unwrap();
         let expected = match identity {
             "admin" => LockServiceError::NotYours { session },
             _ => LockServiceError::SessionExpired { session },

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::fs;
 
-use chat::{Chat, ChatError};
-use counter::{CounterError, Counters};
-use lock::{Command, LockService, LockServiceError, LockSession, SessionTimes, Token};
+use chat::{ChatError, ChatService};
+use counter::{CounterError, CounterService};
+use lock::{LockCommand, LockServiceError, LockServiceV2, LockSession, SessionTimes, Token};
 use paxos_actors::log::Snapshots;
 use paxos_actors::{Migration, MigrationError, NodeConfig};
 use paxos_core::migrated::{MigratedBatch, MigratedOperation, StoredPart};
@@ -64,9 +64,9 @@ impl StateMachine for Tally {
 
 #[test]
 fn replayed_slots_equal_converted_snapshots() {
-    assert_replicas_agree::<LockService>("lock");
-    assert_replicas_agree::<Chat>("chat");
-    let counters = assert_replicas_agree::<Counters>("counter");
+    assert_replicas_agree::<LockServiceV2>("lock");
+    assert_replicas_agree::<ChatService>("chat");
+    let counters = assert_replicas_agree::<CounterService>("counter");
     assert_eq!(assert_replicas_agree::<Tally>("counter"), counters);
 }
 
@@ -116,14 +116,22 @@ fn assert_replicas_agree<S: StateMachine>(app: &'static str) -> Vec<u8> {
 fn the_program_of_another_service_changes_nothing() {
     let cluster = SampleCluster::unpack(FIRST, "lock");
     let migration = |node| Migration::new(cluster.path("cluster.toml"), node);
-    let error = migration(NodeId(1)).allow_foreign_commands(true).run::<Counters>().unwrap_err();
+    let error =
+        migration(NodeId(1)).allow_foreign_commands(true).run::<CounterService>().unwrap_err();
     assert!(matches!(error, MigrationError::State { .. }), "{error}");
-    let error = migration(WITNESS).run::<Chat>().unwrap_err();
+    let error = migration(WITNESS).run::<ChatService>().unwrap_err();
     assert!(matches!(error, MigrationError::ForeignCommands { .. }), "{error}");
 
-    assert!(migration(NodeId(1)).run::<LockService>().unwrap().kept.is_some());
-    assert!(migration(WITNESS).allow_foreign_commands(true).run::<Chat>().unwrap().kept.is_some());
-    let error = migration(WITNESS).run::<LockService>().unwrap_err();
+    assert!(migration(NodeId(1)).run::<LockServiceV2>().unwrap().kept.is_some());
+    assert!(
+        migration(WITNESS)
+            .allow_foreign_commands(true)
+            .run::<ChatService>()
+            .unwrap()
+            .kept
+            .is_some()
+    );
+    let error = migration(WITNESS).run::<LockServiceV2>().unwrap_err();
     assert!(matches!(error, MigrationError::OtherService { .. }), "{error}");
 }
 
@@ -139,7 +147,7 @@ fn only_the_newest_snapshot_must_be_intact() {
 }
 
 /// A lock service after one migrated batch. Identity 0 is a client, identity 1 an admin.
-fn locks_after(sessions_max: u64, operations: Vec<(u32, MigratedOperation)>) -> LockService {
+fn locks_after(sessions_max: u64, operations: Vec<(u32, MigratedOperation)>) -> LockServiceV2 {
     let mut membership = Membership::of_voters([(NodeId(1), "h:1".to_owned())]).unwrap();
     membership.sessions.max = sessions_max;
     let mut batch = MigratedBatch::default();
@@ -147,12 +155,12 @@ fn locks_after(sessions_max: u64, operations: Vec<(u32, MigratedOperation)>) -> 
     batch.operations = operations;
     let bytes = ExtendedEntry::Migrated(batch).encode();
     let value = Value::Commands(Batch { stamp: Time(1), by: Ballot::ZERO, bytes });
-    let mut replica = Replica::<LockService>::new(Configurations::genesis(membership));
+    let mut replica = Replica::<LockServiceV2>::new(Configurations::genesis(membership));
     replica.apply(Slot::FIRST, &value).unwrap();
     replica.machine().clone()
 }
 
-fn first_command(session: u64, command: Option<Command>) -> MigratedOperation {
+fn first_command(session: u64, command: Option<LockCommand>) -> MigratedOperation {
     let command = command.map(|command| postcard::to_stdvec(&command).unwrap().into());
     MigratedOperation::Run { session: SessionId(session), sequence: 1, hash: 0, command }
 }
@@ -160,11 +168,11 @@ fn first_command(session: u64, command: Option<Command>) -> MigratedOperation {
 #[test]
 fn migrated_batches_follow_the_old_rules() {
     let open = |identity| (identity, MigratedOperation::Open);
-    let command = Command::Open { times: SessionTimes::default(), client: Default::default() };
+    let command = LockCommand::Open { times: SessionTimes::default(), client: Default::default() };
     let open_lock_session = (0, first_command(1, Some(command)));
     let has_lock_session = |operations| locks_after(3, operations).next_deadline().is_some();
 
-    let close = (1, first_command(2, Some(Command::Close { session: LockSession(1) })));
+    let close = (1, first_command(2, Some(LockCommand::Close { session: LockSession(1) })));
     let operations = vec![open(0), open_lock_session.clone(), open(1), close];
     assert!(has_lock_session(operations), "an admin cannot close the session of a client");
 
@@ -182,10 +190,10 @@ fn stored_errors_get_their_new_numbers() {
         postcard::from_bytes(&S::migrate(StoredPart::Reply, old).unwrap()).unwrap()
     }
     let not_holder = LockServiceError::NotHolder { name: "a".to_owned(), token: Token(5) };
-    assert_eq!(reply::<LockService>(&[1, 2, 1, b'a', 5]), Err(not_holder));
-    assert_eq!(reply::<LockService>(&[1, 3]), Err(LockServiceError::BadName));
-    assert_eq!(reply::<LockService>(&[1, 8]), Err(LockServiceError::TooManyNames));
-    assert_eq!(reply::<Chat>(&[1, 0, 1]), Err(ChatError::NameCharacters));
-    assert_eq!(reply::<Chat>(&[1, 1, 0, 0]), Err(ChatError::TextLength { bytes: 0 }));
-    assert_eq!(reply::<Chat>(&[1, 3]), Err(ChatError::TooMany));
+    assert_eq!(reply::<LockServiceV2>(&[1, 2, 1, b'a', 5]), Err(not_holder));
+    assert_eq!(reply::<LockServiceV2>(&[1, 3]), Err(LockServiceError::BadName));
+    assert_eq!(reply::<LockServiceV2>(&[1, 8]), Err(LockServiceError::TooManyNames));
+    assert_eq!(reply::<ChatService>(&[1, 0, 1]), Err(ChatError::NameCharacters));
+    assert_eq!(reply::<ChatService>(&[1, 1, 0, 0]), Err(ChatError::TextLength { bytes: 0 }));
+    assert_eq!(reply::<ChatService>(&[1, 3]), Err(ChatError::TooMany));
 }

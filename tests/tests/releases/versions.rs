@@ -93,7 +93,7 @@ fn a_snapshot_that_decodes_only_in_part_fails_verify_and_restore() {
     cluster.run("init --nodes ADDRESS").assert_ok();
     let id = cluster.file().cluster;
     let genesis = Membership::of_voters(cluster.file().nodes).unwrap().with_service("counter", 1);
-    let state = Replica::<lock::LockService>::new(Configurations::genesis(genesis)).snapshot();
+    let state = Replica::<lock::LockServiceV2>::new(Configurations::genesis(genesis)).snapshot();
     let folder = cluster.path("node-1/data/snapshots");
     let mut snapshots = Snapshots::open(Box::new(Directory::new(&folder)), id, 1).unwrap();
     snapshots.save(Slot(1), &state).unwrap();

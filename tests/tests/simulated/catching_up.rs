@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use counter::Command;
 use parking_lot::Mutex;
 use paxos_actors::{NodeStep, OnDisk};
 use paxos_core::{Membership, Message, NodeId, Slot, SnapshotMessage};
 use paxos_machines::{ClusterSpec, NoCheckers, VirtualCluster, node_address};
+use paxos_test_stores::Command;
 use paxos_test_stores::disk_counters::DiskCounters;
 use paxos_virtual::{
     Cluster, CounterKind, PaddedAdd, PaddedSum, Printed, Setup, Trace, in_virtual_time,

@@ -5,9 +5,9 @@ use std::ops::Range;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 
-use counter::Command;
 use disk_kv::{Store, StoreCommand, StoreConfig, StoreQuery, StoreReply};
 use paxos_actors::{Context, DiskStateMachine, OnDisk};
+use paxos_test_stores::Command;
 use paxos_test_stores::disk_counters::{DiskCounters, TIMER};
 use paxos_testkit::{FindingKind, Local, Random, check, cluster};
 use paxos_tests::short_or_full;

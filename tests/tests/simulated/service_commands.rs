@@ -85,7 +85,6 @@ fn assert_every_command_runs<S: StateMachine>(
 ) {
     let mut variants = BTreeSet::new();
     assert!(S::Command::deserialize(Variants(&mut variants)).is_err() && !variants.is_empty());
-    assert_eq!(paxos_core::newest_version::<S>(), S::VERSION, "the service has a newer type");
     let name = |command: &S::Command| match serde_json::to_value(command).unwrap() {
         serde_json::Value::Object(fields) => fields.keys().next().unwrap().clone(),
         unit => unit.as_str().unwrap().to_owned(),

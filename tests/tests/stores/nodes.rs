@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use counter::{Answer, Command, Query};
+use counter::{Answer, Query};
 use parking_lot::Mutex;
 use paxos_actors::database::{DatabaseReader, QueryLimits, SyncCallback};
 use paxos_actors::service::Slot;
@@ -15,6 +15,7 @@ use paxos_core::ReadLevel;
 use paxos_kv::{KvConfig, KvStore, KvView};
 use paxos_net::ClientError;
 use paxos_net::protocol::Refused;
+use paxos_test_stores::Command;
 use paxos_test_stores::ready_counters::ReadyCounters;
 use paxos_tests::processes::Cluster;
 use paxos_tests::processes::wait::TIMEOUT;

@@ -51,9 +51,6 @@ fn modules(library: &str) -> BTreeMap<String, String> {
 
 fn product_code(file: &str) -> String {
     let lines = file.lines().take_while(|line| !line.ends_with("mod tests {"));
-    // `compat` builds on all modules, and they re-export its old names or call it in one line.
-    let lines =
-        lines.filter(|line| !line.trim_start_matches("pub ").starts_with("use crate::compat"));
     lines.map(code).collect::<Vec<_>>().join(" ")
 }
 

@@ -36,11 +36,7 @@ fn no_two_types_share_a_name() {
     let mut declared: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for path in files {
         let path_text = path.strip_prefix(root()).unwrap().display().to_string();
-        // The aliases in `compat.rs` have the names that a release gave them.
-        if path_text.contains("tests")
-            || path.ends_with("compat.rs")
-            || path.ends_with("compat/names.rs")
-        {
+        if path_text.contains("tests") {
             continue;
         }
         let text = fs::read_to_string(&path).unwrap();

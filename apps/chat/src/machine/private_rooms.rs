@@ -5,14 +5,14 @@ use paxos_core::base::FrameworkVersion;
 use paxos_core::{Access, AccessContext, Context};
 
 use super::{
-    Chat, ChatCommand, ChatError, MessageIds, NO_MESSAGES, PRIVATE_ROOMS_MAX, Query,
+    ChatCommand, ChatError, ChatService, MessageIds, NO_MESSAGES, PRIVATE_ROOMS_MAX, Query,
     ROOMS_PER_CREATOR_MAX, TOPIC_PREFIX, check_name, private_topic_prefix,
 };
-use crate::compat::member_lists::listed_room;
+use crate::member_lists::listed_room;
 use crate::members::{MEMBERS_MAX, MemberList, check_invited, is_identity};
 use crate::room::Room;
 
-impl Chat {
+impl ChatService {
     /// The access rule. It needs no version, because earlier versions have no private rooms and no
     /// closed names.
     pub(crate) fn rule(

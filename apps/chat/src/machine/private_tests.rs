@@ -4,7 +4,7 @@ use paxos_core::encoding::ContentHash;
 use paxos_testkit::{DENIED, Local};
 
 use super::*;
-use crate::compat::member_lists::list_name;
+use crate::member_lists::list_name;
 use crate::members::{MEMBER_NAME_MAX, MEMBERS_MAX, parse_member};
 use crate::message::CHAIN_BEGINS;
 
@@ -186,20 +186,6 @@ fn members_and_private_rooms_have_limits() {
 }
 
 #[test]
-fn the_first_type_of_the_service_keeps_a_room_private() {
-    let (chat, events) = plans();
-    let old = Chat::restore(&chat.state().snapshot(3), 3).unwrap();
-    assert_eq!(old, chat.state().0);
-    let say = Command::Say { room: "plans".to_owned(), lines: vec![line()] };
-    for access in [Access::Command(&say), Access::Query(&history("plans")), Access::Watch(&events)]
-    {
-        let allowed = [BOB, EVE].map(|caller| old.allows(AccessContext::new(caller, 3), access));
-        assert_eq!(allowed, [true, false]);
-    }
-    assert_eq!(old.query(Query::Rooms), Answer::Rooms(vec![]));
-}
-
-#[test]
 fn a_state_without_private_rooms_has_its_released_bytes_and_hash() {
     #[derive(Serialize)]
     struct Chat<'a> {
@@ -207,7 +193,7 @@ fn a_state_without_private_rooms_has_its_released_bytes_and_hash() {
     }
     let mut chat = Local::<ChatService>::new();
     chat.execute(say("tea")).unwrap();
-    let released = Chat { rooms: &chat.state().0.rooms };
+    let released = Chat { rooms: &chat.state().rooms };
     assert_eq!(chat.state().snapshot(2), postcard::to_stdvec(&released).unwrap());
     assert_eq!(ContentHash::of_value(chat.state()), ContentHash::of_value(&released));
 }

@@ -5,12 +5,12 @@ use crate::message::CHAIN_BEGINS;
 use paxos_testkit::Local;
 use proptest::prelude::*;
 
-fn say(room: &str, texts: &[&str]) -> Command {
+fn say(room: &str, texts: &[&str]) -> ChatCommand {
     let line = |text: &&str| Line { said_at: 7, text: (*text).to_owned() };
-    Command::Say { room: room.to_owned(), lines: texts.iter().map(line).collect() }
+    ChatCommand::Say { room: room.to_owned(), lines: texts.iter().map(line).collect() }
 }
 
-fn history(chat: &Local<Chat>, room: &str, span: Span, limit: u64) -> RoomPage {
+fn history(chat: &Local<ChatService>, room: &str, span: Span, limit: u64) -> RoomPage {
     match chat.query(Query::History { room: room.to_owned(), span, limit }) {
         Answer::History(page) => page,
         other => panic!("{other:?}"),
@@ -19,7 +19,7 @@ fn history(chat: &Local<Chat>, room: &str, span: Span, limit: u64) -> RoomPage {
 
 #[test]
 fn messages_are_numbered_per_room_and_carry_the_name_in_the_certificate() {
-    let mut chat = Local::<Chat>::new();
+    let mut chat = Local::<ChatService>::new();
     let said = |first, last| Ok(MessageIds { first, last });
     assert_eq!(chat.execute_as("client/ada", say("tea", &["hi", "you"])), said(1, 2));
     assert_eq!(chat.execute_as("client/bob", say("tea", &["ho"])), said(3, 3));
@@ -35,7 +35,7 @@ fn messages_are_numbered_per_room_and_carry_the_name_in_the_certificate() {
 
 #[test]
 fn watchers_receive_the_messages_of_a_room() {
-    let mut chat = Local::<Chat>::new();
+    let mut chat = Local::<ChatService>::new();
     let said = chat.execute(say("tea", &["hi", "you"]));
     assert_eq!(said, Ok(MessageIds { first: 1, last: 2 }));
     let events = chat.take_events(&topic("tea")).into_iter();
@@ -47,7 +47,7 @@ fn watchers_receive_the_messages_of_a_room() {
 
 #[test]
 fn replicas_agree() {
-    paxos_testkit::check::<Chat>()
+    paxos_testkit::check::<ChatService>()
         .commands(|random, _| say(random.pick(["tea", "coffee", ""]).unwrap(), &["hi", "you"]))
         .queries(|_, _| Query::Rooms)
         .invariant(|chat| chat.rooms.values().all(|room| room.last() % 2 == 0))
@@ -57,7 +57,7 @@ fn replicas_agree() {
 
 #[test]
 fn a_command_adds_all_of_its_messages_or_none() {
-    let mut chat = Local::<Chat>::new();
+    let mut chat = Local::<ChatService>::new();
     let long = "x".repeat(TEXT_MAX + 1);
     let refused = [
         (say("tea", &["fine", ""]), ChatError::TextLength { bytes: 0 }),
@@ -72,12 +72,12 @@ fn a_command_adds_all_of_its_messages_or_none() {
     for (command, refusal) in refused {
         assert_eq!(chat.execute_as("client/ada", command), Err(refusal));
     }
-    assert_eq!(*chat.state(), Chat::default(), "a rejected command changes nothing");
+    assert_eq!(*chat.state(), ChatService::default(), "a rejected command changes nothing");
 }
 
 #[test]
 fn the_number_of_rooms_is_limited() {
-    let mut chat = Local::<Chat>::new();
+    let mut chat = Local::<ChatService>::new();
     for number in 0..ROOMS_MAX {
         chat.execute_as("client/ada", say(&format!("r{number:02}"), &["x"])).unwrap();
     }
@@ -92,7 +92,7 @@ fn the_number_of_rooms_is_limited() {
 
 #[test]
 fn queries_about_a_missing_room_return_empty_answers() {
-    let chat = Local::<Chat>::new();
+    let chat = Local::<ChatService>::new();
     let nothing = RoomPage { first: 1, last: 0, messages: vec![] };
     assert_eq!(history(&chat, "tea", Span::Before(9), 9), nothing);
     let query = Query::Digest { room: "tea".to_owned(), upto: 0 };
@@ -100,11 +100,11 @@ fn queries_about_a_missing_room_return_empty_answers() {
     assert_eq!(chat.query(query), Answer::Digest(digest));
 }
 
-fn any_command() -> impl Strategy<Value = Command> {
+fn any_command() -> impl Strategy<Value = ChatCommand> {
     let line = (any::<u64>(), "[a-z\u{1b}\u{202e}]{0,3}")
         .prop_map(|(said_at, text)| Line { said_at, text });
     let lines = proptest::collection::vec(line, 0..5);
-    ("[a-c ]{0,2}", lines).prop_map(|(room, lines)| Command::Say { room, lines })
+    ("[a-c ]{0,2}", lines).prop_map(|(room, lines)| ChatCommand::Say { room, lines })
 }
 
 fn any_query() -> impl Strategy<Value = Query> {
@@ -124,12 +124,12 @@ proptest! {
         commands in proptest::collection::vec((any_command(), "client/[ab]"), 0..40),
         queries in proptest::collection::vec(any_query(), 0..40),
     ) {
-        let mut chat = Local::<Chat>::new();
+        let mut chat = Local::<ChatService>::new();
         let mut said: BTreeMap<String, Vec<(String, Line)>> = BTreeMap::new();
         for (command, identity) in commands {
             let (room, lines) = match command.clone() {
-                Command::Say { room, lines } => (room, lines),
-                Command::SayByHttp { room, line, .. } => (room, vec![line]),
+                ChatCommand::Say { room, lines } => (room, lines),
+                ChatCommand::SayByHttp { room, line, .. } => (room, vec![line]),
             };
             let before = chat.state().clone();
             let heard = said.get(&room).map_or(0, Vec::len) as u64;
@@ -154,7 +154,7 @@ proptest! {
                 chain = message.chain;
             }
         }
-        let restored = Chat::restore(&chat.state().snapshot(1), 1).unwrap();
+        let restored = ChatService::restore(&chat.state().snapshot(1), 1).unwrap();
         prop_assert_eq!(&restored, chat.state());
         for query in queries {
             prop_assert_eq!(chat.query(query.clone()), restored.query(query));

@@ -27,8 +27,6 @@ use crate::cli::output::Output;
 use crate::cli::{peers, variables};
 
 #[doc(hidden)]
-pub use crate::compat::in_options::*;
-#[doc(hidden)]
 pub use paxos_actors::CLUSTER_FILE;
 
 /// The name of this module in the log and in `RUST_LOG`.

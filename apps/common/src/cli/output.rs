@@ -12,9 +12,6 @@ use serde::Serialize;
 use crate::cli::escape::{escape_json, escape_text};
 use crate::cli::stderr;
 
-#[doc(hidden)]
-pub use crate::compat::in_output::*;
-
 /// The format of results, and how much is logged to stderr.
 #[derive(Args, Clone, Debug, Default)]
 pub struct Output {

@@ -1,18 +1,15 @@
 //! `--policy`: how the nodes that a command starts detect and replace a failed leader.
 
+use clap::Args;
 use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
-use clap::error::ErrorKind;
-use clap::{ArgMatches, Args, Command, FromArgMatches};
 use paxos_actors::Preset;
 use paxos_core::ElectionPolicy;
 
-/// Names of policies in release 24bdc03. The help does not show them.
-const OLD_NAMES: [(&str, ElectionPolicy); 2] =
-    [("failure-detector", ElectionPolicy::Phi), ("oracle", ElectionPolicy::External)];
-
 /// The election policy of the nodes that a command starts.
-#[derive(Clone, Debug, Default)]
+#[derive(Args, Clone, Debug, Default)]
 pub struct PolicyOptions {
+    /// How nodes detect a failed leader [default: heartbeat-ranked]
+    #[arg(long, value_name = "POLICY", value_parser = policy_parser(ElectionPolicy::built_in()))]
     policy: Option<ElectionPolicy>,
 }
 
@@ -20,12 +17,8 @@ pub struct PolicyOptions {
 pub fn policy_parser(
     policies: impl IntoIterator<Item = ElectionPolicy>,
 ) -> impl TypedValueParser<Value = ElectionPolicy> {
-    let possible = |policy: ElectionPolicy| {
-        let old = OLD_NAMES.into_iter().filter(|(_, named)| *named == policy);
-        PossibleValue::new(policy.full_name())
-            .alias(policy.name())
-            .aliases(old.map(|(name, _)| name))
-    };
+    let possible =
+        |policy: ElectionPolicy| PossibleValue::new(policy.full_name()).alias(policy.name());
     PossibleValuesParser::new(policies.into_iter().map(possible)).map(move |name| {
         let is_named = |policy: &ElectionPolicy| possible(*policy).matches(&name, false);
         ElectionPolicy::ALL.into_iter().find(is_named).expect("clap accepts only these names")
@@ -46,52 +39,10 @@ impl PolicyOptions {
     }
 }
 
-/// The flags as given. The derive of clap cannot make one flag depend on the value of another.
-#[derive(Args)]
-struct Flags {
-    /// How nodes detect a failed leader [default: heartbeat-ranked]
-    #[arg(long, value_name = "POLICY", value_parser = policy_parser(ElectionPolicy::built_in()))]
-    policy: Option<ElectionPolicy>,
-
-    /// The detector of `--policy failure-detector`, as in release 24bdc03.
-    #[arg(long, hide = true)]
-    #[arg(value_parser = policy_parser([ElectionPolicy::Phi, ElectionPolicy::Fixed]))]
-    detector: Option<ElectionPolicy>,
-}
-
-impl Args for PolicyOptions {
-    fn group_id() -> Option<clap::Id> {
-        Flags::group_id()
-    }
-
-    fn augment_args(command: Command) -> Command {
-        Flags::augment_args(command)
-    }
-
-    fn augment_args_for_update(command: Command) -> Command {
-        Flags::augment_args_for_update(command)
-    }
-}
-
-impl FromArgMatches for PolicyOptions {
-    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
-        let Flags { policy, detector } = Flags::from_arg_matches(matches)?;
-        let mut names = matches.get_raw("policy").into_iter().flatten();
-        if detector.is_some() && !names.any(|name| name == "failure-detector") {
-            let text = "--detector needs --policy failure-detector\n";
-            return Err(clap::Error::raw(ErrorKind::ArgumentConflict, text));
-        }
-        Ok(PolicyOptions { policy: detector.or(policy) })
-    }
-
-    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
-        self.policy = Self::from_arg_matches(matches)?.policy.or(self.policy);
-        Ok(())
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use clap::{Command, FromArgMatches};
+
     use super::*;
 
     fn policy(line: &str) -> Option<ElectionPolicy> {
@@ -113,17 +64,6 @@ mod tests {
                 assert_eq!(serde_json::from_value(name.into()).ok(), Some(wanted));
             }
             assert_eq!(serde_json::to_value(wanted).unwrap(), wanted.name());
-        }
-    }
-
-    #[test]
-    fn a_detector_selects_the_policy_of_the_same_name() {
-        assert_eq!(policy("--policy failure-detector"), Some(ElectionPolicy::Phi));
-        for line in ["--policy fixed", "--policy failure-detector --detector fixed"] {
-            assert_eq!(policy(line), Some(ElectionPolicy::Fixed), "{line}");
-        }
-        for line in ["--detector fixed", "--policy heartbeat --detector phi", "--policy oracle"] {
-            assert_eq!(policy(line), None, "{line}");
         }
     }
 }

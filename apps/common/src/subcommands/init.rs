@@ -15,9 +15,6 @@ use crate::subcommands::founding::{self, FoundingOptions};
 use crate::subcommands::lease::{failover_warning, parse_lease};
 use crate::subcommands::quorums::{QuorumOptions, tolerance};
 
-#[doc(hidden)]
-pub use crate::compat::in_init::*;
-
 /// The arguments of `init`.
 #[derive(Args, Debug)]
 pub struct InitCommand {
@@ -34,7 +31,7 @@ pub struct InitCommand {
 
     /// Addresses of learners: they store the state and can lead, but do not vote
     #[arg(long, value_name = "HOST:PORT,..", value_delimiter = ',')]
-    #[arg(value_parser = ClusterFile::check_address, alias = "front-ends")]
+    #[arg(value_parser = ClusterFile::check_address)]
     learners: Vec<String>,
 
     /// Addresses of read replicas: they store the state, but neither vote nor lead

@@ -16,9 +16,6 @@ use crate::cli::output::Output;
 use crate::cli::timestamp::rfc3339;
 use crate::subcommands::versions::ClusterVersions;
 
-#[doc(hidden)]
-pub use crate::compat::in_leader::*;
-
 /// How long a finished transfer waits for the priorities of the nodes, which only a warning needs.
 const DETAILS_GRACE: Duration = Duration::from_millis(500);
 

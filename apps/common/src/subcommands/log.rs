@@ -15,9 +15,6 @@ use crate::cli::exit::Exit;
 use crate::cli::options::NodeOptions;
 use crate::cli::output::Output;
 
-#[doc(hidden)]
-pub use crate::compat::in_log::*;
-
 const VERIFY_EXAMPLES: &str = "\
 Examples:
   {app} log verify --node 1

@@ -18,9 +18,6 @@ use crate::cli::exit::{Exit, Fault, of_call};
 use crate::cli::options::{Common, NodeOptions};
 use crate::cli::output::Output;
 
-#[doc(hidden)]
-pub use crate::compat::in_snapshot::*;
-
 const NOW_EXAMPLES: &str = "\
 Examples:
   {app} snapshot now --identity admin
@@ -212,7 +209,7 @@ fn decode_all<S: StateMachine>(node: &NodeOptions) -> anyhow::Result<()> {
 /// Decodes a state, unless it belongs to another service or to a newer version of it.
 pub(super) fn decode_state<S: StateMachine>(state: &[u8]) -> Result<(), RestoreError> {
     let (service, version) = service_of_snapshot(state)?;
-    if service == S::NAME && version <= paxos_core::newest_version::<S>() {
+    if service == S::NAME && version <= S::VERSION {
         Replica::<S>::restore_verified(state)?;
     }
     Ok(())

@@ -17,9 +17,6 @@ use crate::cli::output::Output;
 use crate::subcommands::quorums::node_list;
 use crate::subcommands::versions::ClusterVersions;
 
-#[doc(hidden)]
-pub use crate::compat::in_status::*;
-
 /// The arguments of `status`.
 #[derive(Args, Debug)]
 pub struct StatusCommand {

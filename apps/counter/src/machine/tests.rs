@@ -4,17 +4,17 @@ use super::*;
 use paxos_testkit::Local;
 use proptest::prelude::*;
 
-fn incr(name: &str, by: u64) -> Command {
-    Command::Incr { name: name.to_owned(), by }
+fn incr(name: &str, by: u64) -> CounterCommand {
+    CounterCommand::Incr { name: name.to_owned(), by }
 }
 
-fn set(name: &str, value: u64, if_value: Option<u64>) -> Command {
-    Command::Set { name: name.to_owned(), value, if_value }
+fn set(name: &str, value: u64, if_value: Option<u64>) -> CounterCommand {
+    CounterCommand::Set { name: name.to_owned(), value, if_value }
 }
 
 #[test]
 fn increments_add_up_and_a_new_counter_is_0() {
-    let mut counters = Local::<Counters>::new();
+    let mut counters = Local::<CounterService>::new();
     assert_eq!(counters.state().value("hits"), 0);
     assert_eq!(counters.execute(incr("hits", 2)), Ok(2));
     assert_eq!(counters.execute(incr("hits", 3)), Ok(5));
@@ -24,7 +24,7 @@ fn increments_add_up_and_a_new_counter_is_0() {
 
 #[test]
 fn an_overflow_is_rejected_and_changes_nothing() {
-    let mut counters = Local::<Counters>::new();
+    let mut counters = Local::<CounterService>::new();
     counters.execute(set("x", u64::MAX, None)).unwrap();
     let error = CounterError::Overflow { present: u64::MAX, by: 1 };
     assert_eq!(counters.execute(incr("x", 1)), Err(error));
@@ -33,7 +33,7 @@ fn an_overflow_is_rejected_and_changes_nothing() {
 
 #[test]
 fn set_checks_the_expected_value() {
-    let mut counters = Local::<Counters>::new();
+    let mut counters = Local::<CounterService>::new();
     assert_eq!(counters.execute(set("x", 5, Some(0))), Ok(5));
     let error = Err(CounterError::Differs { present: 5 });
     assert_eq!(counters.execute(set("x", 9, Some(4))), error);
@@ -43,7 +43,7 @@ fn set_checks_the_expected_value() {
 
 #[test]
 fn each_change_publishes_one_event() {
-    let mut counters = Local::<Counters>::new();
+    let mut counters = Local::<CounterService>::new();
     for command in [incr("x", 2), incr("x", 0), set("x", 2, None), set("x", 9, Some(1))] {
         let _ = counters.execute(command);
     }
@@ -54,7 +54,7 @@ fn each_change_publishes_one_event() {
 
 #[test]
 fn invalid_names_are_rejected() {
-    let mut counters = Local::<Counters>::new();
+    let mut counters = Local::<CounterService>::new();
     let long = "x".repeat(NAME_MAX + 1);
     let refused = CounterError::Name(CounterNameError::Length { bytes: NAME_MAX as u64 + 1 });
     assert_eq!(counters.execute(incr(&long, 1)), Err(refused));
@@ -66,7 +66,7 @@ fn invalid_names_are_rejected() {
 
 #[test]
 fn list_returns_pages_ordered_by_name() {
-    let mut counters = Local::<Counters>::new();
+    let mut counters = Local::<CounterService>::new();
     for number in 0..PAGE_MAX + 2 {
         counters.execute(incr(&format!("c{number:06}"), 1)).unwrap();
     }
@@ -78,12 +78,12 @@ fn list_returns_pages_ordered_by_name() {
     assert!(counters.state().page(Some("d")).is_empty());
 }
 
-fn any_command() -> impl Strategy<Value = Command> {
+fn any_command() -> impl Strategy<Value = CounterCommand> {
     let name = || "[a-c]{0,2}";
     prop_oneof![
-        (name(), any::<u64>()).prop_map(|(name, by)| Command::Incr { name, by }),
+        (name(), any::<u64>()).prop_map(|(name, by)| CounterCommand::Incr { name, by }),
         (name(), 0u64..9, proptest::option::of(0u64..9))
-            .prop_map(|(name, value, if_value)| Command::Set { name, value, if_value }),
+            .prop_map(|(name, value, if_value)| CounterCommand::Set { name, value, if_value }),
     ]
 }
 
@@ -92,10 +92,10 @@ proptest! {
     fn a_snapshot_restores_the_state_after_any_commands(
         commands in proptest::collection::vec(any_command(), 0..40)
     ) {
-        let mut counters = Local::<Counters>::new();
+        let mut counters = Local::<CounterService>::new();
         for command in commands {
             if let Ok(value) = counters.execute(command.clone()) {
-                let (Command::Incr { name, .. } | Command::Set { name, .. }) = command;
+                let (CounterCommand::Incr { name, .. } | CounterCommand::Set { name, .. }) = command;
                 prop_assert_eq!(counters.state().value(&name), value);
             }
         }
@@ -107,7 +107,7 @@ proptest! {
 
 #[test]
 fn replicas_agree() {
-    paxos_testkit::check::<Counters>()
+    paxos_testkit::check::<CounterService>()
         .commands(|random, counters| {
             let name = random.pick(["a", "b", ""]).unwrap();
             match random.below(2) {

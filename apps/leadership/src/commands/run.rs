@@ -17,11 +17,8 @@ use crate::setup::network_options::NetworkOptions;
 use crate::setup::policy::{ORDERS, Policy};
 
 /// The policies of cluster files that are not named after their detector, with detector and order.
-pub const POLICY_NAMES: [(&str, &str, CampaignOrder); 3] = [
-    ("heartbeat", "adaptive", Random),
-    ("external", "oracle", Ranked),
-    ("failure-detector", "phi", Ranked),
-];
+pub const POLICY_NAMES: [(&str, &str, CampaignOrder); 2] =
+    [("heartbeat", "adaptive", Random), ("external", "oracle", Ranked)];
 
 /// The same for their full names. A detector that a program adds takes precedence over these.
 const FULL_NAMES: [(&str, &str, CampaignOrder); 3] = [
@@ -56,7 +53,7 @@ pub struct RunTrial {
     #[arg(value_parser = one_of(ORDERS.map(|order| (order, order.name(), "")).into()))]
     campaigns: Option<CampaignOrder>,
     /// The silence after which a leader is suspected, in milliseconds: 63 to 20000
-    #[arg(long, value_name = "MS", default_value_t = 250, alias = "bears-ms")]
+    #[arg(long, value_name = "MS", default_value_t = 250)]
     #[arg(value_parser = clap::value_parser!(u64).range(63..=20_000))]
     suspect_after_ms: u64,
     /// The parameter of a detector that this program adds

@@ -32,12 +32,6 @@ pub struct CellSummary {
     pub parts: [Option<Estimate>; 5],
     /// The number of these runs.
     pub replaced_runs: usize,
-    /// The median time from the fault to the first suspicion, in the runs with one.
-    pub detected: Option<Estimate>,
-    /// The number of these runs.
-    pub detected_runs: usize,
-    /// The median time from the fault to the election of another node, in the runs with one.
-    pub replaced: Option<Estimate>,
     /// False suspicions of a healthy leader.
     pub false_suspicions: Estimate,
     /// Leaderships of a healthy leader that have ended.
@@ -81,9 +75,6 @@ impl CellSummary {
                 (!times.is_empty()).then(|| bootstrap(&times, mean))
             }),
             replaced_runs: outcomes().filter_map(|outcome| outcome.outage).count(),
-            detected: median_time(outcomes().filter_map(|outcome| outcome.detected)),
-            detected_runs: outcomes().filter_map(|outcome| outcome.detected).count(),
-            replaced: median_time(outcomes().filter_map(|outcome| outcome.replaced)),
             false_suspicions: bursts(&false_suspicions, hours),
             false_changes: rate(outcomes().map(|outcome| outcome.false_changes).sum(), hours),
             messages: bootstrap(&messages, mean),

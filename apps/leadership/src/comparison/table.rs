@@ -16,7 +16,7 @@ use crate::statistics::{Estimate, millis};
 /// A column of estimates in the CSV file: its name and its value.
 type Column = (&'static str, fn(&CellSummary) -> Option<Estimate>);
 
-const COLUMNS: [Column; 17] = [
+const COLUMNS: [Column; 11] = [
     ("outage_median_ms", |cell| Some(cell.median)),
     ("outage_p95_ms", |cell| Some(cell.p95)),
     ("against_heartbeat_ms", |cell| cell.paired),
@@ -28,13 +28,6 @@ const COLUMNS: [Column; 17] = [
     ("false_changes_per_hour", |cell| Some(cell.false_changes)),
     ("false_suspicions_per_hour", |cell| Some(cell.false_suspicions)),
     ("messages_per_second", |cell| Some(cell.messages)),
-    // The columns of release 24bdc03 come last, so that the others keep their places.
-    ("out_of_service_median_ms", |cell| Some(cell.median)),
-    ("out_of_service_p95_ms", |cell| Some(cell.p95)),
-    ("detected_median_ms", |cell| cell.detected),
-    ("replaced_median_ms", |cell| cell.replaced),
-    ("unjustified_per_hour", |cell| Some(cell.false_changes)),
-    ("mistakes_per_hour", |cell| Some(cell.false_suspicions)),
 ];
 
 /// The answers to the main questions, and the table: one block per scenario, one line per policy.
@@ -181,13 +174,6 @@ pub fn run_lines(cells: &[Cell]) -> Vec<CsvLine> {
             ("watched_ms", outcome.watched.as_millis().to_string()),
             ("trace_hash", format!("{:016x}", outcome.hash)),
             ("resignations", outcome.resignations.to_string()),
-            // The columns of release 24bdc03.
-            ("bears_ms", tuned.tolerates.as_millis().to_string()),
-            ("out_of_service_ms", millis(outcome.longest_outage).to_string()),
-            ("detected_ms", optional(outcome.detected)),
-            ("replaced_ms", optional(outcome.replaced)),
-            ("unjustified", outcome.false_changes.to_string()),
-            ("mistakes", outcome.false_suspicions.to_string()),
         ])
     });
     lines.collect()
@@ -213,8 +199,6 @@ pub fn cell_lines(summaries: &[CellSummary]) -> Vec<CsvLine> {
             line.push((format!("{name}_low"), text(|estimate| estimate.low)));
             line.push((format!("{name}_high"), text(|estimate| estimate.high)));
         }
-        line.push(("bears_ms".to_owned(), cell.tuned.tolerates.as_millis().to_string()));
-        line.push(("detected_n".to_owned(), cell.detected_runs.to_string()));
         line
     });
     lines.collect()

@@ -505,6 +505,3 @@ async fn close_session(
 fn unexpected_answer() -> ClientError {
     ClientError::Undecodable("the answer does not match the request".to_owned())
 }
-
-#[doc(hidden)]
-pub use crate::compat::in_client::*;

@@ -10,7 +10,6 @@ use paxos_net::client::Read;
 
 use lock::machine::LockView;
 
-use crate::commands::compat::lock_json::LockJson;
 use crate::commands::shared::with_locks;
 
 const EXAMPLES: &str = "\
@@ -45,8 +44,7 @@ impl ListLocks {
         let Read { answer, source } = with_locks(&self.common, async |locks| {
             Ok(locks.list(&self.prefix, self.read.apply_to(locks.client())?).await?)
         })?;
-        let locks: Vec<_> = answer.iter().map(LockJson::from).collect();
-        print_read(output, &text(&answer), &BTreeMap::from([("locks", locks)]), source)?;
+        print_read(output, &text(&answer), &BTreeMap::from([("locks", &answer)]), source)?;
         Ok(Exit::Done)
     }
 }

@@ -3,7 +3,6 @@
 pub mod acquire;
 pub mod acquire_options;
 pub mod child;
-pub mod compat;
 pub mod control_group;
 pub mod demo;
 pub mod demo_clients;
@@ -14,6 +13,7 @@ mod job_credential;
 pub mod job_signals;
 pub mod list;
 pub mod once;
+pub mod output_flag;
 mod period_options;
 mod process_info;
 mod process_tree;

@@ -11,7 +11,6 @@ use lock::machine::{HolderView, LockView};
 use lock::starts::{LastStart, StartState};
 use lock::{LockMode, Token};
 
-use crate::commands::compat::lock_json::LockJson;
 use crate::commands::shared::{RESTORE_WAIT, others, parse_name, seconds, with_locks};
 
 const EXAMPLES: &str = "\
@@ -46,7 +45,7 @@ impl ShowLock {
         let Read { answer: lock, source } = with_locks(&self.common, async |locks| {
             Ok(locks.show(&self.name, self.read.apply_to(locks.client())?).await?)
         })?;
-        print_read(output, &text(&lock), &LockJson::from(&lock), source)?;
+        print_read(output, &text(&lock), &lock, source)?;
         Ok(if lock.mode.is_some() { Exit::Done } else { Exit::CheckFailed })
     }
 }

@@ -24,7 +24,7 @@ fn cli3_a_client_that_slept_too_long_gets_session_expired() {
     scenario.advance(SPAN);
     let expired = Err(LockServiceError::SessionExpired { session: a });
     assert_eq!(scenario.renew(a), expired);
-    assert_eq!(scenario.run(&Command::Close { session: a }), expired);
+    assert_eq!(scenario.run(&LockCommand::Close { session: a }), expired);
     assert_eq!(scenario.acquire(a, "x"), Err(LockServiceError::SessionExpired { session: a }));
     let b = scenario.open();
     assert!(b > a, "session numbers are not reused");
@@ -80,7 +80,7 @@ fn d11_a_late_copy_of_a_command_of_a_closed_session_has_no_effect() {
     let acquire = acquire(a, "x");
     scenario.run(&acquire).unwrap();
     let sequence = scenario.sequences[0];
-    scenario.run(&Command::Close { session: a }).unwrap();
+    scenario.run(&LockCommand::Close { session: a }).unwrap();
     let b = scenario.open();
     assert_ne!(a, b);
     // The late copy has an old sequence number. A new command with the same content names a closed

@@ -197,8 +197,9 @@ fn commands_for_another_clients_session_are_rejected() {
     scenario.acquire(a, "x").unwrap();
     let not_yours = Err(LockServiceError::NotYours { session: a });
     let acquire = acquire(a, "y");
-    let release = Command::Release { session: a, name: "x".into(), token: Token(1) };
-    for command in [Command::Renew { session: a }, Command::Close { session: a }, acquire, release]
+    let release = LockCommand::Release { session: a, name: "x".into(), token: Token(1) };
+    for command in
+        [LockCommand::Renew { session: a }, LockCommand::Close { session: a }, acquire, release]
     {
         assert_eq!(scenario.run_as(1, &command), not_yours, "{command:?}");
     }
@@ -214,7 +215,7 @@ fn acquire_without_waiting_returns_taken() {
     let refused = scenario.request(b, "x", LockMode::Exclusive, IfHeld::Return);
     assert_eq!(refused, Ok(LockState::Taken));
     assert!(scenario.queue("x").is_empty());
-    scenario.run(&Command::Close { session: a }).unwrap();
+    scenario.run(&LockCommand::Close { session: a }).unwrap();
     assert_eq!(scenario.request(b, "x", LockMode::Exclusive, IfHeld::Return), held(2));
 }
 
@@ -223,7 +224,7 @@ fn names_times_and_lock_counts_have_limits() {
     let mut scenario = Scenario::new();
     let times = SessionTimes { ttl: Duration::from_secs(1), grace: Duration::from_secs(1) };
     assert_eq!(
-        scenario.run(&Command::Open { times, client: ClientInfo::default() }),
+        scenario.run(&LockCommand::Open { times, client: ClientInfo::default() }),
         Err(LockServiceError::BadTimes)
     );
     let a = scenario.open();

@@ -6,7 +6,6 @@ use paxos_core::{Context, Slot};
 
 use super::repetitions::short_or_full;
 use super::*;
-use crate::{LockCommand, LockService};
 
 const SECOND: u64 = 1_000_000;
 const TTL: u64 = TERMS.ttl.as_micros() as u64;
@@ -21,7 +20,7 @@ impl Scenario {
     }
 
     fn hold(&mut self, name: &str, times: SessionTimes) -> LockSession {
-        let opened = self.run(&Command::Open { times, client: ClientInfo::default() });
+        let opened = self.run(&LockCommand::Open { times, client: ClientInfo::default() });
         let Ok(Done::Opened(session)) = opened else { panic!("{opened:?}") };
         self.acquire(session, name).unwrap();
         session
@@ -148,18 +147,19 @@ fn old_versions_keep_their_rule_until_the_upgrade() {
     }
 }
 
+/// The changelog gives this step to a service that has contained `LockService`.
 #[test]
-fn a_service_that_contains_the_first_type_keeps_the_old_rule_in_any_version() {
-    let mut locks = LockService::default();
+fn a_service_that_limits_the_version_to_2_keeps_the_old_rule() {
+    let mut locks = LockServiceV2::default();
     let mut events = Vec::new();
     let mut context = Context::new(Slot(1), Time(0), SessionId(1), "client/0", &mut events)
         .with_framework_version(FrameworkVersion::LATEST);
-    context.version = 7;
-    let open = Command::Open { times: TERMS, client: ClientInfo::default() };
+    context.version = 2;
+    let open = LockCommand::Open { times: TERMS, client: ClientInfo::default() };
     locks.apply(&mut context, open).unwrap();
     context.time = Time(TTL);
     locks.on_leader_change(&mut context);
-    assert_eq!((locks.next_deadline(), context.version), (Some(Time(TTL + SPAN)), 7));
+    assert_eq!(locks.next_deadline(), Some(Time(TTL + SPAN)));
 }
 
 /// Release 0.2.0 has written such slots for a service that contains the locks.

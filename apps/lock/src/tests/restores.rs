@@ -18,7 +18,7 @@ fn restore_and_wait(scenario: &mut Scenario, first_number: u64) {
 
 fn open_for(scenario: &mut Scenario, ttl: Duration) -> LockSession {
     let times = SessionTimes { ttl, grace: Duration::ZERO };
-    match scenario.run(&Command::Open { times, client: ClientInfo::default() }) {
+    match scenario.run(&LockCommand::Open { times, client: ClientInfo::default() }) {
         Ok(Done::Opened(session)) => session,
         other => panic!("{other:?}"),
     }
@@ -86,7 +86,7 @@ fn a_restored_service_waits_for_the_longest_ttl_that_it_has_seen_but_for_10_to_6
     for (ttl_s, wait_s) in [(1, 10), (20, 21), (3600, 60)] {
         let mut scenario = Scenario::new();
         let session = open_for(&mut scenario, Duration::from_secs(ttl_s));
-        scenario.run(&Command::Close { session }).unwrap();
+        scenario.run(&LockCommand::Close { session }).unwrap();
         open_for(&mut scenario, SessionTimes::TTL_MIN);
         assert_eq!(wait_after_restore(scenario), wait_s * SECOND, "{ttl_s} s");
     }
@@ -108,7 +108,7 @@ fn the_upgrade_notes_the_ttl_of_the_open_sessions() {
     let mut scenario = Scenario::in_version(4);
     let session = open_for(&mut scenario, Duration::from_secs(20));
     scenario.driver.upgrade();
-    scenario.run(&Command::Close { session }).unwrap();
+    scenario.run(&LockCommand::Close { session }).unwrap();
     assert_eq!(wait_after_restore(scenario), 21 * SECOND);
 }
 
@@ -136,7 +136,7 @@ fn requests_during_the_wait_keep_their_order_and_no_one_steals_a_grant() {
     assert_eq!(scenario.acquire(a, "x"), Ok(LockState::Waiting(2)));
     assert_eq!(scenario.request(b, "x", exclusive, IfHeld::Steal), Ok(LockState::Waiting(3)));
     assert_eq!(scenario.request(b, "held", exclusive, IfHeld::Steal), Ok(LockState::Waiting(1)));
-    scenario.run(&Command::Close { session: c }).unwrap();
+    scenario.run(&LockCommand::Close { session: c }).unwrap();
     scenario.advance(WAIT - 1);
     scenario.driver.restart();
     assert_eq!(scenario.notified(), [""; 0]);
@@ -165,7 +165,7 @@ fn numbers_at(scenario: &mut Scenario, date: Duration) -> (u64, u64) {
     scenario.driver.elect(date);
     let session = scenario.open();
     let Ok(LockState::Held(token)) = scenario.acquire(session, "x") else { panic!("x is free") };
-    scenario.run(&Command::Close { session }).unwrap();
+    scenario.run(&LockCommand::Close { session }).unwrap();
     (session.0, token.0)
 }
 

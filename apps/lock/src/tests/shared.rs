@@ -55,7 +55,7 @@ fn shared_requests_join_when_the_exclusive_one_before_them_leaves() {
     scenario.share(a).unwrap();
     scenario.acquire(b, "x").unwrap();
     scenario.share(c).unwrap();
-    scenario.run(&Command::Close { session: b }).unwrap();
+    scenario.run(&LockCommand::Close { session: b }).unwrap();
     assert_eq!(scenario.holders(), [a, c]);
     assert_eq!(scenario.share(c), held(1));
 }
@@ -81,14 +81,14 @@ fn an_admin_takes_a_lock_from_its_holder_before_all_waiting_sessions() {
     scenario.acquire(a, "x").unwrap();
     scenario.acquire(a, "y").unwrap();
     scenario.acquire(b, "x").unwrap();
-    let steal = |session, mode| Command::Acquire {
+    let steal = |session, mode| LockCommand::Acquire {
         session,
         name: "x".to_owned(),
         mode,
         if_held: IfHeld::Steal,
         start: None,
     };
-    let open = Command::Open { times: TERMS, client: ClientInfo::default() };
+    let open = LockCommand::Open { times: TERMS, client: ClientInfo::default() };
     let Ok(Done::Opened(foreign)) = scenario.run_as(1, &open) else { panic!("it opens") };
     let refused = scenario.run_as(1, &steal(foreign, LockMode::Exclusive));
     assert_eq!(refused, Err(LockServiceError::HeldByOther { name: "x".to_owned() }));
@@ -111,7 +111,7 @@ fn a_client_revokes_only_its_own_locks_and_an_admin_every_lock() {
     let mut scenario = Scenario::new();
     let a = scenario.open();
     let b = scenario.open();
-    let revoke = Command::Revoke { name: "x".to_owned() };
+    let revoke = LockCommand::Revoke { name: "x".to_owned() };
     assert_eq!(scenario.run(&revoke), Err(LockServiceError::Free { name: "x".to_owned() }));
     scenario.share(a).unwrap();
     scenario.share(b).unwrap();
@@ -132,7 +132,7 @@ fn a_lock_is_granted_once_per_period_unless_its_command_was_killed() {
     let request = |session, repeats_killed| {
         let period = Period { length: Duration::from_secs(3600), repeats_killed };
         let start = Some(StartRequest { at_ms: 7, period });
-        Command::Acquire {
+        LockCommand::Acquire {
             session,
             name: "x".to_owned(),
             mode: LockMode::Exclusive,
@@ -165,7 +165,7 @@ fn only_exclusive_locks_are_granted_once_per_period() {
     let session = scenario.open();
     let period = Period { length: Duration::from_secs(60), repeats_killed: true };
     let start = Some(StartRequest::now(period));
-    let refused = scenario.run(&Command::Acquire {
+    let refused = scenario.run(&LockCommand::Acquire {
         session,
         name: "x".to_owned(),
         mode: LockMode::Shared,

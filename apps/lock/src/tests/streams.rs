@@ -10,7 +10,7 @@ use crate::LockCommand;
 
 #[derive(Clone, Debug)]
 enum Step {
-    Run(usize, Command),
+    Run(usize, LockCommand),
     Pass(u64),
     ChangeLeader,
     Restart,
@@ -29,25 +29,25 @@ fn mode() -> impl Strategy<Value = LockMode> {
     prop_oneof![Just(LockMode::Exclusive), Just(LockMode::Shared)]
 }
 
-fn command() -> impl Strategy<Value = Command> {
+fn command() -> impl Strategy<Value = LockCommand> {
     let times = (0..20_000u64, 0..20_000u64).prop_map(|(ttl, grace)| SessionTimes {
         ttl: Duration::from_millis(ttl),
         grace: Duration::from_millis(grace),
     });
     prop_oneof![
-        2 => Just(Command::Open { times: TERMS, client: ClientInfo::default() }),
-        1 => times.prop_map(|times| Command::Open { times, client: ClientInfo::default() }),
+        2 => Just(LockCommand::Open { times: TERMS, client: ClientInfo::default() }),
+        1 => times.prop_map(|times| LockCommand::Open { times, client: ClientInfo::default() }),
         6 => (session(), name(), mode(), prop_oneof![Just(IfHeld::Return), Just(IfHeld::Wait)])
             .prop_map(|(session, name, mode, if_held)| {
-                Command::Acquire { session, name, mode, if_held, start: None }
+                LockCommand::Acquire { session, name, mode, if_held, start: None }
             }),
-        2 => session().prop_map(|session| Command::Renew { session }),
-        3 => (session(), name(), 0..9u64).prop_map(|(session, name, token)| Command::Release {
+        2 => session().prop_map(|session| LockCommand::Renew { session }),
+        3 => (session(), name(), 0..9u64).prop_map(|(session, name, token)| LockCommand::Release {
             session,
             name,
             token: Token(token),
         }),
-        1 => session().prop_map(|session| Command::Close { session }),
+        1 => session().prop_map(|session| LockCommand::Close { session }),
     ]
 }
 
@@ -137,7 +137,7 @@ fn replicas_agree_and_survive_snapshots() {
                     LockCommand::Amend { session, ttl, command: None }
                 }
                 6 => LockCommand::WithdrawStart { session, name: name.into() },
-                _ => acquire(session, name).into_newest(),
+                _ => acquire(session, name),
             }
         })
         .queries(|_, _| Query::List { prefix: String::new(), after: String::new() })

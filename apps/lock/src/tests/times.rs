@@ -17,14 +17,14 @@ impl Scenario {
     fn starts_at(&mut self, at: Duration) -> bool {
         let session = self.open();
         let period = Period { length: PERIOD, repeats_killed: false };
-        let reply = self.run(&Command::Acquire {
+        let reply = self.run(&LockCommand::Acquire {
             session,
             name: "job".to_owned(),
             mode: LockMode::Exclusive,
             if_held: IfHeld::Return,
             start: Some(StartRequest { at_ms: at.as_millis() as u64, period }),
         });
-        self.run(&Command::Close { session }).unwrap();
+        self.run(&LockCommand::Close { session }).unwrap();
         matches!(reply, Ok(Done::State(LockState::Held(_))))
     }
 
@@ -53,7 +53,7 @@ fn only_the_holder_withdraws_a_start_and_only_its_own() {
     let holder = scenario.open();
     let other = scenario.open();
     let period = Period { length: PERIOD, repeats_killed: false };
-    let start = Command::Acquire {
+    let start = LockCommand::Acquire {
         session: holder,
         name: "job".to_owned(),
         mode: LockMode::Exclusive,
@@ -69,7 +69,7 @@ fn only_the_holder_withdraws_a_start_and_only_its_own() {
     assert!(has_start(&scenario));
     withdraw(&mut scenario, holder);
     assert!(!has_start(&scenario));
-    scenario.run(&Command::Close { session: holder }).unwrap();
+    scenario.run(&LockCommand::Close { session: holder }).unwrap();
     assert!(scenario.starts_at(Duration::ZERO));
 
     scenario.acquire(other, "job").unwrap();

@@ -57,9 +57,6 @@ use crate::runtime::messages::{
 use crate::runtime::peers::Peers;
 use crate::runtime::router::SharedRouter;
 
-#[doc(hidden)]
-pub use crate::compat::in_gateway::*;
-
 /// The name of this module in the log and in `RUST_LOG`.
 const LOG_TARGET: &str = "paxos_actors::gateway";
 

@@ -71,7 +71,7 @@ async fn a_fetched_snapshot_is_stored_only_if_it_continues_the_history() {
         let (sender, fetched) = mpsc::channel();
         let apply = Apply(sender).start();
         router.forks.on_restored(replica(&[1, 1, 1]).lineage(), None);
-        let service = AnyService::newest_of::<Sum>();
+        let service = AnyService::of::<Sum>();
         let mut store = SnapshotStore::new(
             service,
             snapshots(),
@@ -96,7 +96,7 @@ async fn a_second_fetched_snapshot_is_decoded_only_after_the_first_state_is_rele
     router.forks.on_restored(replica(&[1, 1, 1]).lineage(), None);
     let kind = MemoryStore::new(router.clone(), 0).with_threads(Some(apply.clone().recipient()));
     let mut store = SnapshotStore::new(
-        AnyService::newest_of::<Sum>(),
+        AnyService::of::<Sum>(),
         snapshots(),
         Arc::new(kind),
         genesis(),

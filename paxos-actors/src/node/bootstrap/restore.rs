@@ -8,7 +8,6 @@ use bytes::Bytes;
 use paxos_core::service::replica::service_of_snapshot;
 use paxos_core::{
     Configurations, Context, Membership, Record, Replica, RestoreError, Slot, StateMachine,
-    newest_version,
 };
 
 use super::{ExtendedInitOptions, InitError, InitOptions, create, plan};
@@ -137,7 +136,7 @@ impl FirstState {
         if runs != S::NAME {
             return Err(InitError::OtherService { runs, program: S::NAME });
         }
-        let supports = newest_version::<S>();
+        let supports = S::VERSION;
         if version > supports {
             return Err(InitError::OldProgram { version, supports });
         }

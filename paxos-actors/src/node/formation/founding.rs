@@ -42,7 +42,7 @@ pub(crate) fn prepare_directory<S: StateMachine>(
     let Founding { id, cluster, backup, opener } = founding;
     let read = match backup {
         Some((former, file)) => read_snapshot(former, file),
-        None => empty_state(AnyService::newest_of::<S>(), S::VERSION, opener, folder),
+        None => empty_state(AnyService::of::<S>(), S::VERSION, opener, folder),
     };
     let (content, mut file) = read
         .map_err(|error| StartError::PeerFiles(format!("the first state is unusable: {error}")))?;

@@ -21,8 +21,8 @@ use paxos_core::service::values::decode_request;
 use paxos_core::upkeep::ReplicaSummary;
 use paxos_core::{
     Access, Applied, Configurations, FrameworkVersion, KeyLimits, KeyUsage, Lineage, LocalMessage,
-    LogDigest, Rejection, Replica, RestoreError, Restored, ServiceTypes, ServiceVisitor, Slot,
-    StateDigest, StateMachine, Time, TopicFilter, Undecodable, Value,
+    LogDigest, Rejection, Replica, RestoreError, Restored, ServiceTypes, Slot, StateDigest,
+    StateMachine, Time, TopicFilter, Undecodable, Value,
 };
 
 pub use self::logged_command::LoggedCommand;
@@ -43,8 +43,6 @@ type Restoration = Result<BoxedReplica, RestoreError>;
 pub(crate) struct AnyService {
     pub(crate) name: &'static str,
     pub(crate) version: u32,
-    /// The version to which the node lets its cluster rise.
-    pub(crate) offered: u32,
     pub(crate) types: fn() -> ServiceTypes,
     pub(crate) family: fn() -> u64,
     pub(crate) command_variants: fn() -> Option<CommandVariants>,
@@ -58,11 +56,10 @@ pub(crate) struct AnyService {
 }
 
 impl AnyService {
-    fn of<S: StateMachine>() -> Self {
+    pub(crate) fn of<S: StateMachine>() -> Self {
         AnyService {
             name: S::NAME,
             version: S::VERSION,
-            offered: S::VERSION,
             types: Replica::<Timed<S>>::types,
             family: Replica::<Timed<S>>::family,
             command_variants: internal::command_variants::<Timed<S>>,
@@ -77,20 +74,6 @@ impl AnyService {
             read_snapshot: |from| Some(Box::new(internal::read_snapshot::<Timed<S>>(from)?)),
             opener: || Some(S::default().external_state()?.downcast_ref::<Database>()?.opener()),
         }
-    }
-
-    /// The service of a program that has the type `S`. It runs the newest type, because other
-    /// programs may have created its cluster.
-    pub(crate) fn newest_of<S: StateMachine>() -> Self {
-        struct Erase;
-        impl ServiceVisitor for Erase {
-            type Output = AnyService;
-
-            fn visit<S: StateMachine>(self) -> AnyService {
-                AnyService::of::<S>()
-            }
-        }
-        AnyService { offered: S::VERSION, ..S::with_newest(Erase) }
     }
 
     /// The replica with which a node starts. If another program has written the snapshot, the error

@@ -13,7 +13,6 @@ mod old_disk;
 mod panics_and_hangs;
 mod replays;
 mod restores;
-mod short_calls;
 mod slow_snapshots;
 mod streamed_forms;
 mod timers;

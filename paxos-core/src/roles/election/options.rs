@@ -69,8 +69,7 @@ impl ElectionPolicy {
         }
     }
 
-    /// Its name in JSON, CSV and new cluster files, which programs of earlier releases read too.
-    /// Cluster files and command lines accept both names.
+    /// Its name in JSON and CSV. Cluster files and command lines accept both names.
     pub fn name(self) -> &'static str {
         match self {
             ElectionPolicy::Heartbeat => "heartbeat",

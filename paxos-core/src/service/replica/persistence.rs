@@ -20,7 +20,7 @@ use crate::protocol::value::Value;
 use crate::service::batch::Undecodable;
 use crate::service::default_methods;
 use crate::service::drop_history::DropHistory;
-use crate::service::state_machine::{RestoreError, StateMachine, newest_version};
+use crate::service::state_machine::{RestoreError, StateMachine};
 
 impl<S: StateMachine> Replica<S> {
     /// Encodes the whole replicated state. Equal states give equal bytes.
@@ -143,7 +143,7 @@ impl<S: StateMachine> Replica<S> {
     /// The version of the service in a snapshot, if this program has it.
     pub(super) fn version_of(snapshot: &Snapshot<'_>) -> Result<u32, RestoreError> {
         let membership = snapshot.configurations.at(snapshot.next);
-        if !membership.runs(S::NAME) || membership.service_version > newest_version::<S>() {
+        if !membership.runs(S::NAME) || membership.service_version > S::VERSION {
             let service = &membership.service;
             let version = membership.service_version;
             return Err(RestoreError(format!(

@@ -17,9 +17,6 @@ pub use self::peer::{Forwarded, Hello, HelloAnswer, PeerRefusal, Relay};
 pub use self::reports::{ChangeRecord, LinkReport, MembersReport, NodeReport};
 pub use self::unavailable::Unavailable;
 
-#[doc(hidden)]
-pub use crate::compat::in_protocol::*;
-
 /// The highest version of the network protocol that this crate implements. A connection uses the
 /// lower version of its two ends: see [`FrameworkVersion::negotiate`].
 pub const VERSION: u32 = FrameworkVersion::LATEST.protocol();

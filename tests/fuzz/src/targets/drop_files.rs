@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use counter::Counters;
+use counter::CounterService;
 use parking_lot::Mutex;
 use paxos_actors::internal::StoredGate;
 use paxos_actors::log::{MemoryDisk, OpenError};
@@ -73,6 +73,10 @@ fn open_gate(disk: &Arc<Mutex<MemoryDisk>>) -> Result<StoredGate, OpenError> {
 fn use_gate(mut gate: DropGate) {
     gate.on_message(NodeId(2), DropMessage::Waiting { slot: Slot::FIRST, hold: None });
     gate.on_state(NEXT, []);
-    gate.admit(NEXT, FrameworkVersion::V4, &Configurations::genesis(membership::<Counters>()));
+    gate.admit(
+        NEXT,
+        FrameworkVersion::V4,
+        &Configurations::genesis(membership::<CounterService>()),
+    );
     gate.poll(Time(1), FrameworkVersion::V4, true);
 }

@@ -11,10 +11,10 @@ use std::sync::LazyLock;
 use std::time::Duration;
 
 use bytes::Bytes;
-use chat::Chat;
-use counter::Counters;
+use chat::ChatService;
+use counter::CounterService;
 use leadership_traces::Trace;
-use lock::LockService;
+use lock::LockServiceV2;
 use parking_lot::Mutex;
 use paxos_actors::http::parse_json;
 use paxos_actors::internal::{reprint_event_id, tokens_in};
@@ -82,10 +82,11 @@ pub const TARGETS: [(&str, Target); 20] = [
 /// and the hash of a replica after each value. A value has only one form for release 0.3.0.
 pub fn backup_log(input: &[u8]) -> bool {
     let Some(values) = paxos_app::backup::decode_slot_frame(input) else { return false };
-    let mut replica = Replica::<Counters>::new(Configurations::genesis(membership::<Counters>()));
+    let mut replica =
+        Replica::<CounterService>::new(Configurations::genesis(membership::<CounterService>()));
     let mut cursor = LogCursor::after_snapshot(&replica.snapshot()).expect("it is a snapshot");
     for value in &values {
-        drop(LoggedCommand::all_in::<Counters>(value));
+        drop(LoggedCommand::all_in::<CounterService>(value));
         let converted = convert_value(value, FrameworkVersion::V3);
         assert_eq!(convert_value(&original_value(&converted), FrameworkVersion::V3), converted);
         cursor.advance(value);
@@ -197,7 +198,7 @@ fn new_log() -> Arc<Mutex<MemoryDisk>> {
     let identity = DataIdentity {
         cluster: CLUSTER,
         node: NODE,
-        genesis: membership::<Counters>(),
+        genesis: membership::<CounterService>(),
         role: MemberRole::Voter,
     };
     format(&mut disk.clone(), &identity).expect("an empty disk can be formatted");
@@ -227,12 +228,18 @@ pub fn snapshot_file(input: &[u8]) -> bool {
 /// The state in a snapshot. The first byte selects the service. A restored state must give a
 /// snapshot that can be restored too.
 pub fn state(input: &[u8]) -> bool {
-    for_service(input, [restore::<Counters>, restore::<LockService>, restore::<Chat>])
+    for_service(
+        input,
+        [restore::<CounterService>, restore::<LockServiceV2>, restore::<ChatService>],
+    )
 }
 
 /// The state in a snapshot of release 24bdc03. The first byte selects the service.
 pub fn old_state(input: &[u8]) -> bool {
-    for_service(input, [convert::<Counters>, convert::<LockService>, convert::<Chat>])
+    for_service(
+        input,
+        [convert::<CounterService>, convert::<LockServiceV2>, convert::<ChatService>],
+    )
 }
 
 /// The folder of the cluster cannot be created. That error follows the conversion.
@@ -258,7 +265,10 @@ fn restore<S: StateMachine>(state: &[u8]) -> bool {
 
 /// A batch of commands. The first byte selects the service. All replicas must get the same state.
 pub fn commands(input: &[u8]) -> bool {
-    for_service(input, [apply_twice::<Counters>, apply_twice::<LockService>, apply_twice::<Chat>])
+    for_service(
+        input,
+        [apply_twice::<CounterService>, apply_twice::<LockServiceV2>, apply_twice::<ChatService>],
+    )
 }
 
 fn apply_twice<S: StateMachine>(batch: &[u8]) -> bool {

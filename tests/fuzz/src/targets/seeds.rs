@@ -4,9 +4,9 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use chat::{Chat, Line};
-use counter::Counters;
-use lock::{ClientInfo, LockService, SessionTimes};
+use chat::{ChatService, Line};
+use counter::CounterService;
+use lock::{ClientInfo, LockServiceV2, SessionTimes};
 use paxos_actors::ClusterFile;
 use paxos_actors::log::{MemoryDisk, Snapshots};
 use paxos_core::internal::{
@@ -93,12 +93,12 @@ pub fn of(target: &str) -> Vec<Vec<u8>> {
         "state" => {
             let [counter, lock, chat] = batches();
             let mut states = select_services([
-                state::<Counters>(&counter),
-                state::<LockService>(&lock),
-                state::<Chat>(&chat),
+                state::<CounterService>(&counter),
+                state::<LockServiceV2>(&lock),
+                state::<ChatService>(&chat),
             ]);
             let switch = ExtendedEntry::Upgrade(FrameworkVersion::LATEST).encode();
-            states.push([vec![0], state::<Counters>(&switch)].concat());
+            states.push([vec![0], state::<CounterService>(&switch)].concat());
             states.push([vec![0], state_with_drop()].concat());
             states
         }
@@ -120,7 +120,7 @@ fn frames<T: Serialize>(value: &T) -> [Vec<u8>; 2] {
 
 fn backup_log() -> Vec<u8> {
     let batch = |bytes| Value::Commands(Batch { stamp: Time(9), by: BALLOT, bytes });
-    let (membership, by) = (membership::<Counters>(), Reconfigure::by_rejoin_of(NODE));
+    let (membership, by) = (membership::<CounterService>(), Reconfigure::by_rejoin_of(NODE));
     let values = vec![
         batch(ExtendedEntry::Upgrade(FrameworkVersion::LATEST).encode()),
         Value::Reconfigure(Box::new(Reconfigure { base: Slot(1), membership, origin: ORIGIN, by })),
@@ -141,7 +141,7 @@ fn backup_logs_with_drop() -> Vec<Vec<u8>> {
 }
 
 fn log_with_drop() -> Vec<Value> {
-    let command = counter::Command::Incr { name: "hits".to_owned(), by: 2 };
+    let command = counter::CounterCommand::Incr { name: "hits".to_owned(), by: 2 };
     let switch = ExtendedEntry::Upgrade(FrameworkVersion::LATEST).encode();
     [switch, batch(&command).into()]
         .into_iter()
@@ -151,7 +151,8 @@ fn log_with_drop() -> Vec<Value> {
 }
 
 fn state_with_drop() -> Vec<u8> {
-    let mut replica = Replica::<Counters>::new(Configurations::genesis(membership::<Counters>()));
+    let mut replica =
+        Replica::<CounterService>::new(Configurations::genesis(membership::<CounterService>()));
     plan_drops(&mut replica, [DROPPED]);
     for value in log_with_drop() {
         replica.apply(replica.next(), &value).expect("the value is valid");
@@ -189,7 +190,7 @@ fn client_frames() -> Vec<Vec<u8>> {
     let response = |response| frames(&ClientResponse { id: 1, leader: Some(NODE), response });
     let (query, session) = (Bytes::from_static(b"query"), SessionId(4));
     let run = Operation::Run { session, sequence: 2, command: query.clone() };
-    let membership = Box::new(membership::<Counters>());
+    let membership = Box::new(membership::<CounterService>());
     let page = LogPage::new(&LogPageRequest::default(), &[Value::Noop], Slot(2));
     [
         frames(&(LogPageRequest::default(), page, BackupProgress::default())),
@@ -206,7 +207,7 @@ fn peer_frames() -> Vec<Vec<u8>> {
     let value = Value::Commands(Batch { stamp: Time(9), by: BALLOT, bytes: b"batch"[..].into() });
     let reconfigure = Value::Reconfigure(Box::new(Reconfigure {
         base: Slot(1),
-        membership: membership::<Counters>(),
+        membership: membership::<CounterService>(),
         origin: ORIGIN,
         by: "admin/ada".to_owned(),
     }));
@@ -228,7 +229,7 @@ fn peer_frames() -> Vec<Vec<u8>> {
         frames(&VersionEnvelope::new(
             FrameworkVersion::V4,
             ExtendedMessage::Members {
-                configurations: Configurations::genesis(membership::<Counters>()),
+                configurations: Configurations::genesis(membership::<CounterService>()),
                 settled: true,
             },
         )),
@@ -251,7 +252,7 @@ fn hellos() -> Vec<Vec<u8>> {
     let welcome = ClientWelcome {
         version: VERSION,
         cluster: CLUSTER,
-        service: Counters::NAME.to_owned(),
+        service: CounterService::NAME.to_owned(),
         node: NODE,
         leader: None,
         from: Slot(1),
@@ -272,7 +273,7 @@ fn hellos() -> Vec<Vec<u8>> {
 
 fn cluster_file() -> Vec<u8> {
     let nodes = [1, 2, 3].map(|node| (NodeId(node), format!("10.0.0.{node}:7000")));
-    ClusterFile::new(CLUSTER, Counters::NAME, nodes.into()).to_toml().into_bytes()
+    ClusterFile::new(CLUSTER, CounterService::NAME, nodes.into()).to_toml().into_bytes()
 }
 
 fn log() -> Vec<u8> {
@@ -303,11 +304,11 @@ fn snapshot_file(state: &[u8]) -> Vec<u8> {
 
 /// A batch for each service.
 fn batches() -> [Vec<u8>; 3] {
-    let counter = counter::Command::Incr { name: "hits".to_owned(), by: 2 };
+    let counter = counter::CounterCommand::Incr { name: "hits".to_owned(), by: 2 };
     let times = SessionTimes::default();
-    let lock = lock::Command::Open { times, client: ClientInfo::default() };
+    let lock = lock::LockCommand::Open { times, client: ClientInfo::default() };
     let lines = vec![Line { said_at: 1_700_000_000_000, text: "hello".to_owned() }];
-    let chat = chat::Command::Say { room: "tea".to_owned(), lines };
+    let chat = chat::ChatCommand::Say { room: "tea".to_owned(), lines };
     [batch(&counter), batch(&lock), batch(&chat)]
 }
 

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use clap::Parser;
-use counter::{Command, Counters};
+use counter::{CounterCommand, CounterService};
 use paxos_core::{Position, ReadLevel, Slot, TopicFilter};
 use paxos_net::Client;
 use paxos_net::protocol::{Call, ClientRequest};
@@ -138,7 +138,7 @@ async fn crowd(cluster: &Cluster, name: &str, ready: &Notify) {
         "quiet-watchers" => watch(&mut tasks, client, 10_000, 1),
         "many-topics" => watch(&mut tasks, client, 1024, 64),
         "large-commands" => {
-            let command = Command::Incr { name: "x".repeat(1_000_000), by: 1 };
+            let command = CounterCommand::Incr { name: "x".repeat(1_000_000), by: 1 };
             let command = Bytes::from(postcard::to_stdvec(&command).expect("it has an encoding"));
             for index in 0..30 {
                 let client = client(NODES[index % 3]);
@@ -169,8 +169,8 @@ async fn crowd(cluster: &Cluster, name: &str, ready: &Notify) {
                 tasks.spawn(async move {
                     loop {
                         let client = Client::new(config.clone()).expect("the file is valid");
-                        let command = Command::Incr { name: "short".to_owned(), by: 1 };
-                        client.execute_as::<Counters>(&command).await.ok();
+                        let command = CounterCommand::Incr { name: "short".to_owned(), by: 1 };
+                        client.execute_as::<CounterService>(&command).await.ok();
                         client.close().await;
                     }
                 });

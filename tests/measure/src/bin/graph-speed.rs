@@ -6,7 +6,7 @@ use std::net::UdpSocket;
 use std::time::Instant;
 
 use clap::Parser;
-use counter::{Command, Counters};
+use counter::{CounterCommand, CounterService};
 use paxos_actors::{CLUSTER_FILE, InitOptions, Node, NodeId};
 use paxos_net::Client;
 use tokio::task::JoinSet;
@@ -33,11 +33,11 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let addresses =
         sockets.into_iter().map(|socket| socket.local_addr().map(|address| address.to_string()));
     let options = InitOptions::new(folder.path(), addresses.collect::<Result<_, _>>()?);
-    paxos_actors::init::<Counters>(&options)?;
+    paxos_actors::init::<CounterService>(&options)?;
     let mut nodes = Vec::new();
     for id in (1..=3).map(NodeId) {
         nodes.push(
-            Node::<Counters>::builder(folder.path().join(CLUSTER_FILE), id)
+            Node::<CounterService>::builder(folder.path().join(CLUSTER_FILE), id)
                 .allow_volatile_data()
                 .spawn()
                 .await?,
@@ -62,10 +62,11 @@ async fn main() -> Result<(), Box<dyn Error>> {
 
 /// Returns the last value.
 async fn increment(client: Client, times: u64) -> u64 {
-    let command = Command::Incr { name: "hits".to_owned(), by: 1 };
+    let command = CounterCommand::Incr { name: "hits".to_owned(), by: 1 };
     let mut value = 0;
     for _ in 0..times {
-        let reply = client.execute_as::<Counters>(&command).await.expect("the cluster answers");
+        let reply =
+            client.execute_as::<CounterService>(&command).await.expect("the cluster answers");
         value = reply.expect("the counter has room");
     }
     value

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use clap::Parser;
-use counter::{Command, Counters};
+use counter::{CounterCommand, CounterService};
 use load::latency::{Latency, table};
 use parking_lot::Mutex;
 use paxos_core::{Position, TopicFilter};
@@ -89,8 +89,8 @@ async fn publish(client: Client, publisher: usize, pause: Duration, measurement:
     for sent in &measurement.sent[publisher] {
         ticks.tick().await;
         sent.store(measurement.start.elapsed().as_micros() as u64, Ordering::Relaxed);
-        let command = Command::Incr { name: publisher.to_string(), by: 1 };
-        let reply = client.execute_as::<Counters>(&command).await;
+        let command = CounterCommand::Incr { name: publisher.to_string(), by: 1 };
+        let reply = client.execute_as::<CounterService>(&command).await;
         reply.expect("the cluster answers").expect("the counter does not overflow");
     }
 }

@@ -16,7 +16,7 @@ pub(super) const CANARIES: &[Canary] = &[
         id: "forgotten-room-begins-at-1",
         property: Property::Safety,
         rule: "a new room begins above the ids of all forgotten rooms",
-        source: "the invariant of `Chat::forgotten_id_bound`",
+        source: "the invariant of `ChatService::forgotten_id_bound`",
         detected_by: Seeds(chat_service),
         bug: keeps_version_2,
     },

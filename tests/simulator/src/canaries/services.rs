@@ -67,7 +67,7 @@ pub(super) const CANARIES: &[Canary] = &[
         id: "deleted-counter-is-not-published",
         property: Property::Safety,
         rule: "the deletion of a counter publishes the value 0",
-        source: "the rule of `Counters`",
+        source: "the rule of `CounterService`",
         detected_by: Seeds(|plan| frequent_faults(plan).with_service(Service::Counter)),
         bug: deletes_silently,
     },

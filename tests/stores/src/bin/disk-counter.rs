@@ -8,13 +8,14 @@
 use std::env;
 use std::process::ExitCode;
 
-use counter::{Answer, Command, CounterService, Query};
+use counter::{Answer, CounterService, Query};
 use paxos_actors::OnDisk;
 use paxos_actors::StateMachine;
 use paxos_actors::http::{HttpCallerOf, HttpError, JsonBody, Method, web};
 use paxos_app::Program;
 use paxos_kv::KvStore;
 use paxos_sqlite::{SqlStore, params};
+use paxos_test_stores::Command;
 use paxos_test_stores::disk_counters::{DatabaseFaults, DiskCounters};
 use paxos_test_stores::memory_counters::MemoryCounters;
 use paxos_test_stores::ready_counters::ReadyCounters;

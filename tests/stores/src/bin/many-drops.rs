@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use clap::{Parser, ValueEnum};
-use counter::{Answer, Command, CounterError, Query};
+use counter::{Answer, CounterError, Query};
 use paxos_actors::{
     CLUSTER_FILE, ClientError, ClientOf, InitOptions, Node, NodeId, NodeOf, OnDisk, Position,
     StateMachine, TopicFilter,
@@ -20,6 +20,7 @@ use paxos_actors::{
 use paxos_app::ports::free_addresses;
 use paxos_kv::KvStore;
 use paxos_sqlite::SqlStore;
+use paxos_test_stores::Command;
 use paxos_test_stores::memory_counters::MemoryCounters;
 use paxos_test_stores::ready_counters::ReadyCounters;
 use tokio::sync::Semaphore;

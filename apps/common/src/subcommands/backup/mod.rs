@@ -47,8 +47,6 @@ use crate::subcommands::snapshot::decode_state;
 
 #[doc(hidden)]
 pub use self::slot_file::decode_slot_frame;
-#[doc(hidden)]
-pub use crate::compat::in_backup::*;
 
 type DecodeState = fn(&[u8]) -> Result<(), RestoreError>;
 

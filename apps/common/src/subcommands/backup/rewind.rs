@@ -4,9 +4,9 @@ use std::path::{Path, PathBuf};
 
 use paxos_actors::InitError;
 use paxos_actors::node::{LogReplay, LogReplayError};
+use paxos_core::StateMachine;
 use paxos_core::internal::service_version_at;
 use paxos_core::service::replica::{LogCursor, service_of_snapshot};
-use paxos_core::{StateMachine, newest_version};
 
 use super::dates::{DatePlace, SEE_RANGE};
 use super::folder::BackupFolder;
@@ -62,7 +62,7 @@ pub(super) fn state_at<S: StateMachine>(
 
 /// A replay or an import would report too new a version of the service as damage.
 pub(super) fn check_version<S: StateMachine>(version: u32) -> Result<(), InitError> {
-    let supports = newest_version::<S>();
+    let supports = S::VERSION;
     if version > supports { Err(InitError::OldProgram { version, supports }) } else { Ok(()) }
 }
 

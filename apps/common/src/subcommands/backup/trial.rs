@@ -4,7 +4,7 @@ use std::path::Path;
 
 use paxos_actors::internal::{TrialFailure, try_import, uses_database};
 use paxos_core::service::replica::service_of_snapshot;
-use paxos_core::{FrameworkVersion, RestoreError, StateMachine, VersionEnvelope, newest_version};
+use paxos_core::{FrameworkVersion, RestoreError, StateMachine, VersionEnvelope};
 
 use super::files::CheckedBackup;
 use crate::cli::exit::{Exit, Fault};
@@ -28,7 +28,7 @@ pub(super) fn load<S: StateMachine>(
     let (service, version) = service_of_snapshot(state).map_err(undecodable)?;
     let why = if service != S::NAME {
         format!("it belongs to the service {service}, and needs that service's program")
-    } else if version > newest_version::<S>() {
+    } else if version > S::VERSION {
         format!("it has version {version} of the service, and needs a newer program")
     } else if backup.content.export_offset.is_some() != uses_database::<S>() {
         "this program keeps its state in another kind of store".to_owned()

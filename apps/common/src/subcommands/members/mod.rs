@@ -19,9 +19,6 @@ use crate::cli::options::{Common, one_of};
 use crate::cli::output::Output;
 use crate::subcommands::quorums::{node_list, tolerance};
 
-#[doc(hidden)]
-pub use crate::compat::in_members::*;
-
 const LIST_EXAMPLES: &str = "\
 Examples:
   {app} members list

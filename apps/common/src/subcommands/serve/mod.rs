@@ -29,9 +29,6 @@ use crate::local_cluster::cut_off::CutOff;
 use crate::subcommands::migrate;
 use crate::subcommands::node_setup::{NodeSetup, NodeTasks, prepare_process, stop_in_time};
 
-#[doc(hidden)]
-pub use crate::compat::in_serve::*;
-
 /// The name of this module in the log and in `RUST_LOG`.
 const LOG_TARGET: &str = "paxos_app::serve";
 

@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use counter::{Command, Counters};
+use counter::{CounterCommand, CounterService};
 use paxos_core::service::batch::{Commands, Entry};
 use paxos_core::{
     Acceptor, Configurations, Effect, Envelope, Input, Learner, LearnerOptions, LocalMessage,
@@ -21,7 +21,7 @@ struct Node {
     acceptor: Acceptor,
     proposer: Proposer,
     learner: Learner,
-    replica: Replica<Counters>,
+    replica: Replica<CounterService>,
 }
 
 /// Three nodes, and clients that each have one command outstanding.
@@ -79,7 +79,7 @@ impl Cluster {
     /// # Panics
     /// If a command gets no reply.
     pub fn increment(&mut self, sequence: u64) {
-        let command = Command::Incr { name: "hits".to_owned(), by: 1 };
+        let command = CounterCommand::Incr { name: "hits".to_owned(), by: 1 };
         let command = Bytes::from(postcard::to_stdvec(&command).expect("a command always encodes"));
         let run = |session: &SessionId| Operation::Run {
             session: *session,

@@ -10,7 +10,7 @@ use crate::client_info::ClientInfo;
 use crate::error::LockServiceError;
 use crate::ids::{LockSession, Token};
 use crate::locks::{IfHeld, Lock, LockMode, Waiter};
-use crate::machine::{Command, Done};
+use crate::machine::{Done, LockCommand};
 use crate::session_times::SessionTimes;
 use crate::sessions::{SessionEntry, SessionTable};
 use crate::starts::StartTable;
@@ -117,18 +117,26 @@ enum OldCommand {
 }
 
 impl OldCommand {
-    fn convert(self) -> Command {
+    fn convert(self) -> LockCommand {
         match self {
-            OldCommand::Open { times } => Command::Open { times, client: ClientInfo::default() },
+            OldCommand::Open { times } => {
+                LockCommand::Open { times, client: ClientInfo::default() }
+            }
             OldCommand::Acquire { session, name, waits } => {
                 let if_held = if waits { IfHeld::Wait } else { IfHeld::Return };
-                Command::Acquire { session, name, mode: LockMode::Exclusive, if_held, start: None }
+                LockCommand::Acquire {
+                    session,
+                    name,
+                    mode: LockMode::Exclusive,
+                    if_held,
+                    start: None,
+                }
             }
-            OldCommand::Renew { session } => Command::Renew { session },
+            OldCommand::Renew { session } => LockCommand::Renew { session },
             OldCommand::Release { session, name, token } => {
-                Command::Release { session, name, token }
+                LockCommand::Release { session, name, token }
             }
-            OldCommand::Close { session } => Command::Close { session },
+            OldCommand::Close { session } => LockCommand::Close { session },
         }
     }
 }

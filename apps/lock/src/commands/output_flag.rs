@@ -1,15 +1,15 @@
-//! The two meanings of `-o` in `lock run`: `--close` as in flock(1), and `--output` as in release
-//! 24bdc03.
+//! The two meanings of `-o` in `lock run`: `--close` as in flock(1), and `--output` as in all other
+//! commands. Without the second, `lock run -o json NAME -- CMD` would take the lock `json`.
 
 use std::ffi::{OsStr, OsString};
 
 use clap::Command;
 use clap::error::ErrorKind;
 
-/// Replaces `-o` by `--output` if the line has the form of release 24bdc03: a format follows `-o`,
-/// and the name of the lock is the only other argument before `--`.
+/// Replaces `-o` by `--output` if a format follows it, and the name of the lock is the only other
+/// argument before `--`.
 pub fn disambiguate(command: Command, words: Vec<OsString>) -> Vec<OsString> {
-    with_long_flag(&words).filter(|words| has_old_form(command, words)).unwrap_or(words)
+    with_long_flag(&words).filter(|words| has_output_form(command, words)).unwrap_or(words)
 }
 
 fn with_long_flag(words: &[OsString]) -> Option<Vec<OsString>> {
@@ -37,7 +37,7 @@ fn expand(word: &str, next: &OsStr) -> Option<Vec<OsString>> {
     Some(words)
 }
 
-fn has_old_form(command: Command, words: &[OsString]) -> bool {
+fn has_output_form(command: Command, words: &[OsString]) -> bool {
     let strict = command.mut_subcommand("run", |run| {
         run.mut_arg("command", |program| program.trailing_var_arg(false).last(true))
     });

@@ -20,11 +20,13 @@ enum OldCommand {
 }
 
 impl OldCommand {
-    fn convert(self) -> Command {
+    fn convert(self) -> CounterCommand {
         match self {
-            OldCommand::Incr { name, by } => Command::Incr { name, by },
-            OldCommand::Set { name, value, if_value } => Command::Set { name, value, if_value },
-            OldCommand::Padded { name, .. } => Command::Incr { name, by: 1 },
+            OldCommand::Incr { name, by } => CounterCommand::Incr { name, by },
+            OldCommand::Set { name, value, if_value } => {
+                CounterCommand::Set { name, value, if_value }
+            }
+            OldCommand::Padded { name, .. } => CounterCommand::Incr { name, by: 1 },
         }
     }
 }

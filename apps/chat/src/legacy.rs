@@ -3,13 +3,13 @@
 use paxos_actors::service::migrated::{StoredPart, convert};
 use serde::Deserialize;
 
-use crate::machine::{ChatError, Command, MessageIds};
+use crate::machine::{ChatCommand, ChatError, MessageIds};
 use crate::message::Line;
 
 pub(crate) fn migrate(part: StoredPart, bytes: &[u8]) -> Option<Vec<u8>> {
     match part {
         StoredPart::Command => {
-            convert(bytes, |OldCommand::Say { room, lines }| Command::Say { room, lines })
+            convert(bytes, |OldCommand::Say { room, lines }| ChatCommand::Say { room, lines })
         }
         StoredPart::Reply => {
             convert(bytes, |reply: Result<MessageIds, _>| reply.map_err(OldError::convert))
