@@ -87,6 +87,7 @@ mod graph;
 pub mod http;
 #[doc(hidden)]
 pub mod internal;
+mod legacy;
 pub mod log;
 mod monitor;
 pub mod node;

@@ -14,6 +14,7 @@ pub use crate::encoding::variants::CommandVariants;
 pub use crate::extension::digests::states_agree;
 pub use crate::extension::drops::{CommandPlace, DropEntry, DropMessage, SlotHold};
 pub use crate::extension::link_survey::{SurveyAnswer, SurveyRound};
+pub use crate::legacy::converted_backups::{is_stored_as, original_snapshot, original_value};
 pub use crate::protocol::log_page::{LoggedPage, value_of};
 pub use crate::protocol::logged_slots::{LoggedSlots, memory_of};
 pub use crate::protocol::record::{evict_recovered, is_evicted};
@@ -33,14 +34,12 @@ pub use crate::service::replica::dropping::{
 };
 pub use crate::service::replica::history_mark::HistoryMark;
 pub use crate::service::replica::keys::is_key_lookup;
-pub use crate::service::replica::old_readers::{
-    ConvertedStart, convert_start, convert_value, original_snapshot, original_value,
-};
 pub use crate::service::replica::overdue::OverdueTimer;
 pub use crate::service::replica::streams::{
     SnapshotEncoder, SnapshotSource, read_snapshot, replace_state, write_state,
 };
 pub use crate::service::replica::types::{adds_to_snapshot, command_variants};
+pub use crate::service::replica::value_hash::hashed_form;
 pub use crate::service::snapshot_schedule::evict_scheduled;
 pub use crate::service::state_stream::read_state;
 pub use crate::upkeep::condition::BLOCKED_AFTER;

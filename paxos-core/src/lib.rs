@@ -88,6 +88,7 @@ pub mod extension;
 mod forwarding;
 #[doc(hidden)]
 pub mod internal;
+pub mod legacy;
 pub mod protocol;
 pub mod roles;
 pub mod service;
@@ -126,11 +127,11 @@ pub use {
     cluster::{LinkMeasurement, Measurements},
     cluster::{membership, quorums, status},
     encoding::EncodingError,
-    extension::migrated,
     extension::{Announcement, ServiceTypes},
     extension::{Digests, LogDigest, StateDigest},
     extension::{ExtendedEntry, ExtendedMessage},
     extension::{KeyLimits, KeyLimitsChange, KeyUsage},
+    legacy::migrated,
     protocol::RoundId,
     protocol::effect::{
         ElectionPhase, ExtendedEffect, ExtendedInput, LeaderChange, MembershipStatus, Persist,

@@ -14,7 +14,7 @@ pub use crate::client::health::backups::{BACKUP_LAG_MAX, CLOCK_TOLERANCE};
 pub use crate::client::health::{has_small_mtu, shortfall_of_running};
 pub use crate::client::pace::measured_timeout;
 pub use crate::client::typed::execute_keyed;
-pub use crate::endpoint::dial::link::{end_former_lives, peer_versions};
+pub use crate::endpoint::dial::link::end_former_lives;
 pub use crate::endpoint::incoming_order::IncomingOrder;
 pub use crate::endpoint::state::socket::EndpointSocket;
 pub use crate::endpoint::waiting::{MemberDial, MemberDials, WaitingAnswer, WaitingEndpoint};

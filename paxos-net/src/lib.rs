@@ -84,6 +84,7 @@ pub mod client;
 pub mod endpoint;
 #[doc(hidden)]
 pub mod internal;
+mod legacy;
 pub mod pki;
 pub mod transport;
 pub mod wire;

@@ -16,7 +16,7 @@ use chat::{ChatCommand, ChatService, Line};
 use lock::{LockCommand, LockServiceV2};
 use paxos_core::internal::{CommandBasis, DropEntry, ReadMemo, RecordedRead, detach_memos};
 use paxos_core::service::batch::{Commands, Entry, Operation};
-use paxos_core::service::keyed_replies::KEYED_BYTES_MAX;
+use paxos_core::legacy::keyed_replies::KEYED_BYTES_MAX;
 use paxos_core::service::limits::RESULT_MAX;
 use paxos_core::{
     Ballot, Configurations, ExtendedEntry, FrameworkVersion, IdempotencyKey, KeyLimitsChange,

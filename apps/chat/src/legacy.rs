@@ -1,10 +1,23 @@
-//! The commands and replies of release 24bdc03. Its state has today's encoding.
+//! Old data: the rules of old slots, and the commands and replies of release 24bdc03. The state of
+//! that release has today's encoding.
 
 use paxos_actors::service::migrated::{StoredPart, convert};
+use paxos_core::{Context, FrameworkVersion};
 use serde::Deserialize;
 
 use crate::machine::{ChatCommand, ChatError, MessageIds};
 use crate::message::Line;
+
+/// Whether a new room begins above the ids of all forgotten rooms. A service that contains this one
+/// may have run its own version 3 with release 0.2.0, which lacked the rule.
+pub(crate) fn skips_forgotten_ids(context: &Context<'_>) -> bool {
+    context.version >= 3 && context.framework_version() >= FrameworkVersion::V3
+}
+
+/// Release 0.3.0 has also invited names that no caller can have.
+pub(crate) fn checks_invited_names(context: &Context<'_>) -> bool {
+    context.framework_version() >= FrameworkVersion::V4
+}
 
 pub(crate) fn migrate(part: StoredPart, bytes: &[u8]) -> Option<Vec<u8>> {
     match part {

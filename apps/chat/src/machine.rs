@@ -12,7 +12,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use paxos_actors::client::TopicFilter;
 use paxos_actors::service::migrated::StoredPart;
-use paxos_core::base::FrameworkVersion;
 use paxos_core::{Access, AccessContext, Context, NodeId, StateMachine, Time};
 use serde::{Deserialize, Serialize, Serializer};
 use thiserror::Error;
@@ -327,8 +326,7 @@ impl ChatService {
             return Err(ChatError::TooMany);
         }
         let is_new = !self.rooms.contains_key(name);
-        // A service that contains this one may have run its own version 3 with an earlier release.
-        let skips_ids = context.version >= 3 && context.framework_version() >= FrameworkVersion::V3;
+        let skips_ids = legacy::skips_forgotten_ids(context);
         let used = if is_new && skips_ids { self.forgotten_id_bound() } else { 0 };
         let room = self.rooms.entry(name.to_owned()).or_insert_with(|| Room::after(used));
         let first = (room.last() + 1).max(context.first_number());

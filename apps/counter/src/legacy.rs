@@ -3,7 +3,7 @@
 use paxos_actors::service::migrated::{StoredPart, convert};
 use serde::Deserialize;
 
-use crate::machine::Command;
+use crate::machine::CounterCommand;
 
 pub(crate) fn migrate(part: StoredPart, bytes: &[u8]) -> Option<Vec<u8>> {
     match part {

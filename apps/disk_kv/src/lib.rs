@@ -4,12 +4,12 @@
 //! which converts such data.
 #![allow(missing_docs, reason = "the fields of commands need no words")]
 
-mod either_store;
 mod entries;
+mod legacy;
 mod messages;
 mod on_redb;
 
-pub use self::either_store::{EitherStore, EitherView};
 pub use self::entries::Entries;
+pub use self::legacy::{EitherStore, EitherView};
 pub use self::messages::{ENTRY_MAX, StoreCommand, StoreQuery, StoreReply};
 pub use self::on_redb::{Store, StoreConfig};

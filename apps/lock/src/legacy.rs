@@ -1,13 +1,15 @@
-//! The state, commands and replies of release 24bdc03, which had only exclusive locks.
+//! Old data: the rules of old slots, and the state, commands and replies of release 24bdc03, which
+//! had only exclusive locks.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use paxos_actors::service::migrated::{StoredPart, convert};
-use paxos_core::{Context, Time};
+use paxos_core::{Context, FrameworkVersion, Time};
 use serde::{Deserialize, Serialize};
 
 use crate::client_info::ClientInfo;
 use crate::error::LockServiceError;
+use crate::expiry::BOUNDED_SINCE;
 use crate::ids::{LockSession, Token};
 use crate::locks::{IfHeld, Lock, LockMode, Waiter};
 use crate::machine::{Done, LockCommand};
@@ -15,7 +17,13 @@ use crate::session_times::SessionTimes;
 use crate::sessions::{SessionEntry, SessionTable};
 use crate::starts::StartTable;
 
-/// In that release, an admin could not close the sessions of other clients.
+/// Whether a change of leader extends a session only up to a bound. A service that contains this
+/// one may have run its own version 3 with release 0.2.0, which lacked the rule.
+pub(crate) fn bounds_sessions(context: &Context<'_>) -> bool {
+    context.version >= BOUNDED_SINCE && context.framework_version() >= FrameworkVersion::V3
+}
+
+/// In release 24bdc03, an admin could not close the sessions of other clients.
 pub(crate) fn may_close(sessions: &SessionTable, id: LockSession, context: &Context<'_>) -> bool {
     if context.is_migrated() {
         sessions.are_owned_by(&[id], context.identity)

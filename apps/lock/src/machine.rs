@@ -7,7 +7,6 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use paxos_actors::service::migrated::StoredPart;
-use paxos_core::base::FrameworkVersion;
 use paxos_core::{Context, StateMachine, Time};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -406,9 +405,7 @@ impl LockServiceV2 {
     }
 
     fn expiry(&self, context: &Context<'_>) -> Expiry {
-        // A service that contains this one may have run its own version 3 with an earlier release.
-        let is_bounded =
-            context.version >= BOUNDED_SINCE && context.framework_version() >= FrameworkVersion::V3;
+        let is_bounded = legacy::bounds_sessions(context);
         Expiry { now: context.time, leader_since: self.starts.leader_since(), is_bounded }
     }
 

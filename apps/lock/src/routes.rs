@@ -12,7 +12,6 @@ use paxos_actors::http::{
     Arguments, HttpCaller, HttpError, ReadParameter, Routes, WithSource, answer, answer_from,
 };
 use paxos_actors::service::Rejection;
-use paxos_net::ClientError;
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, OpenApi, ToSchema};
 

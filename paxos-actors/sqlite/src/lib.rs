@@ -51,6 +51,7 @@ mod ffi;
 mod file_labels;
 mod functions;
 mod guard;
+mod legacy;
 mod loader;
 mod logged_commit;
 mod math;

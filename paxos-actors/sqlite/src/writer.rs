@@ -23,6 +23,7 @@ use crate::connection::{GuardedConnection, SyncMode};
 use crate::errors::failed;
 use crate::ffi::LongWork;
 use crate::guard::{CallGuard, CallLimit, CallOutcome};
+use crate::legacy::has_old_rules;
 use crate::position::{self, CommitPosition};
 use crate::sql::{SqlReader, SqlTransaction};
 use crate::{checkpoints, ffi, functions, math, triggers};
@@ -541,10 +542,6 @@ fn complete(connection: &GuardedConnection) -> Result<(), ServiceRefusal> {
         connection.flush_full_text().map_err(|error| connection.classify(error, false))?;
     }
     Ok(())
-}
-
-fn has_old_rules(context: &Context<'_>) -> bool {
-    context.framework_version() < FrameworkVersion::V4
 }
 
 /// Invariant: this never changes, because old logs must give the same numbers.

@@ -1,6 +1,6 @@
 //! Answers the calls of a continuous backup.
 
-use paxos_core::internal::{HistoryMark, convert_value};
+use paxos_core::internal::HistoryMark;
 use paxos_net::protocol::Refused;
 use paxos_net::wire::{BackupProgress, LogPage, LogPageRequest};
 use paxos_net::{Caller, ExtendedResponse, is_admin};
@@ -20,12 +20,9 @@ pub(super) fn read_log(
         return answer(ExtendedResponse::Refused(refused));
     }
     let reader = LogReaderId::Client(request.backup);
-    let version = caller.replies.version();
     router.chosen_log.read(reader, request.first, LogPage::VALUE_BYTES, move |read| {
         answer(match read {
             ChosenRead::Values { values, end } => {
-                let convert = |value| convert_value(value, version).into_owned();
-                let values: Vec<_> = values.iter().map(convert).collect();
                 ExtendedResponse::Log(Some(LogPage::new(&request, &values, end)))
             }
             ChosenRead::Missing => ExtendedResponse::Log(None),

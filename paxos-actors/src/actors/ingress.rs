@@ -530,7 +530,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_old_peer_is_refused_only_after_the_switch() {
+    fn a_peer_needs_the_protocol_that_the_cluster_requires() {
         let hello = Hello {
             cluster: ClusterId(1),
             genesis: 1,
@@ -539,10 +539,10 @@ mod tests {
             incarnation: 1,
             nonce: 1,
             synced: Synced::default(),
-            version: 13,
+            version: 15,
         };
-        assert_eq!(check_version(&hello, FrameworkVersion::V1), Ok(()));
-        let refusal = PeerRefusal::Version { ours: 14, theirs: 13 };
-        assert_eq!(check_version(&hello, FrameworkVersion::V2), Err(refusal));
+        assert_eq!(check_version(&hello, FrameworkVersion::V3), Ok(()));
+        let refusal = PeerRefusal::Version { ours: 16, theirs: 15 };
+        assert_eq!(check_version(&hello, FrameworkVersion::V4), Err(refusal));
     }
 }

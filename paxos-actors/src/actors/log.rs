@@ -556,7 +556,7 @@ pub(crate) mod tests {
             let mut disk = MemoryDisk::new().shared();
             let identity =
                 DataIdentity { cluster, node, genesis: genesis.clone(), role: MemberRole::Voter };
-            format(&mut disk, &identity).unwrap();
+            format(&mut disk, &identity, FrameworkVersion::OLDEST_DATA).unwrap();
             let options = LogOptions { segment_bytes: 4096, ..LogOptions::default() };
             let open = || Log::open(Box::new(disk.clone()), cluster, node, options.clone());
             let log = open().unwrap().0;
@@ -601,7 +601,7 @@ pub(crate) mod tests {
         let mut disk = MemoryDisk::new().shared();
         let genesis = Membership::of_voters([(node, "h1:1".to_owned())]).unwrap();
         let identity = DataIdentity { cluster, node, genesis, role: MemberRole::Voter };
-        format(&mut disk, &identity).unwrap();
+        format(&mut disk, &identity, FrameworkVersion::OLDEST_DATA).unwrap();
         let options = LogOptions { segment_bytes: 4096, ..LogOptions::default() };
         let mut log = Log::open(Box::new(disk.clone()), cluster, node, options).unwrap().0;
         log.append_group(&[Record::Peer { node, run: PeerRun::default() }], true).unwrap();

@@ -195,6 +195,7 @@ impl Handler<ReadChosen> for RoleActor {
 
 #[cfg(test)]
 mod tests {
+    use paxos_core::FrameworkVersion;
     use std::sync::Arc;
 
     use actix::AsyncContext;
@@ -220,8 +221,12 @@ mod tests {
         let genesis = Membership::of_voters([(node, "h1:1".to_owned())]).unwrap();
         let nothing = Restored::nothing(Configurations::genesis(genesis.clone()));
         let mut disk = MemoryDisk::new().shared();
-        format(&mut disk, &DataIdentity { cluster, node, genesis, role: MemberRole::Voter })
-            .unwrap();
+        format(
+            &mut disk,
+            &DataIdentity { cluster, node, genesis, role: MemberRole::Voter },
+            FrameworkVersion::LATEST,
+        )
+        .unwrap();
         let options = LogOptions { segment_bytes: 4096, ..LogOptions::default() };
         let mut log = Log::open(Box::new(disk), cluster, node, options).unwrap().0;
         let value = |slot| {

@@ -17,7 +17,8 @@ use toml::Spanned;
 use toml::de::{DeTable, Deserializer};
 
 use crate::config::gateway_options::GatewayOptions;
-use crate::config::{old_keys, setting_ranges};
+use crate::config::setting_ranges;
+use crate::legacy::old_keys;
 use crate::log::{LogOptions, SnapshotOptions};
 
 /// The version of the cluster file format that this crate reads and writes.

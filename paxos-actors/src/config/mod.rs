@@ -7,7 +7,6 @@ pub(crate) mod host_variables;
 pub(crate) mod listen_address;
 pub(crate) mod merged_settings;
 mod node_sections;
-pub(crate) mod old_keys;
 pub(crate) mod public_url;
 pub(crate) mod setting_ranges;
 pub(crate) mod settings;

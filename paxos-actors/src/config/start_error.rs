@@ -11,7 +11,7 @@ use thiserror::Error;
 
 use crate::config::cluster_file::{ClusterFile, ClusterFileError};
 use crate::database::{DatabaseDamage, DatabaseError};
-use crate::log::{LockError, OpenError, SnapshotError};
+use crate::log::{LockError, LogError, OpenError, SnapshotError};
 use crate::shortage;
 
 /// Why a node did not start.
@@ -28,6 +28,19 @@ pub enum StartError {
         node: NodeId,
         /// The nodes in the cluster file.
         known: String,
+    },
+    /// The data directory has an old format, and the node cannot store the new one.
+    #[error(
+        "cannot raise the data directory from format {from} to {to}: {cause}. No data is lost: \
+         start the node again once its disk has space and works"
+    )]
+    RaiseFormat {
+        /// The stored format.
+        from: u32,
+        /// The format that this program needs.
+        to: u32,
+        /// The error of the log.
+        cause: LogError,
     },
     /// The cluster runs another service.
     #[error(
@@ -227,6 +240,7 @@ impl StartError {
             | StartError::Snapshot(_)
             | StartError::Database(_)
             | StartError::PeerFiles(_)
+            | StartError::RaiseFormat { .. }
             | StartError::Restore(_) => 74,
             StartError::System { .. } | StartError::Panicked(_) => 70,
             _ if self.is_missing_address() => 75,

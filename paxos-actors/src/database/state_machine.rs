@@ -209,15 +209,14 @@ pub trait DiskStateMachine: Send + Sized + 'static {
         false
     }
 
-    /// Whether the database is of a kind that the service used with release 0.2.0, and has left
-    /// since. Once its cluster has switched, a node converts it at its next start: it imports an
-    /// export into a new folder. Default: false.
+    /// Whether the database is of a kind that the service has left. A node converts it at its next
+    /// start: it imports an export into a new folder. Default: false.
     fn is_outdated(&self) -> bool {
         false
     }
 
     /// Like [`open`](Self::open), but a new database is an [outdated](Self::is_outdated) one. A
-    /// node calls it while it can still go back. Default: calls `open`.
+    /// node calls it only while its data directory has format 8 or 9. Default: calls `open`.
     ///
     /// # Errors
     /// As for `open`.

@@ -8,19 +8,21 @@ use std::{env, fs};
 use parking_lot::Mutex;
 use paxos_core::internal::{GateOptions, is_evicted};
 use paxos_core::{
-    Configurations, DivergenceCheck, EventBufferOptions, ForkCheck, FrameworkVersion, HostedRoles,
-    Learner, LearnerOptions, LocalMessage, Membership, MembershipStatus, NodeId, Recovered, Slot,
+    Configurations, DivergenceCheck, EventBufferOptions, ForkCheck, HostedRoles, Learner,
+    LearnerOptions, LocalMessage, Membership, MembershipStatus, NodeId, Recovered, Slot,
     SnapshotSchedule, SnapshotSync, SnapshotSyncOptions,
 };
 
 use super::GraphConfig;
 use super::replay::{LOG_TARGET, replay};
 use crate::actors::state::database::commits::Committer;
+use crate::actors::state::database::folder::DatabaseFolder;
 use crate::actors::state::database::retention::Retention;
 use crate::applier::Applier;
 use crate::applier::failed_hook::HookOptions;
 use crate::applier::start::OpenedGate;
 use crate::config::start_error::StartError;
+use crate::legacy;
 use crate::log::known_commands::KnownCommands;
 use crate::log::writer::{evicted_log, open_log};
 use crate::log::{Disk, Log, OpenError, Snapshots, StateFile};
@@ -77,7 +79,7 @@ pub(super) fn recover(
     let for_replica = log.for_replica();
     let for_commands = log.for_replica();
     let memory_bytes = settings.log_memory_bytes.unwrap_or(LOG_MEMORY_BYTES);
-    let (log, recovered, identity) =
+    let (mut log, recovered, identity) =
         open_log(log, cluster.cluster, *me, cluster.log.clone(), Some(memory_bytes))?;
     if !identity.role.learns() || log.chosen_reader().is_none() {
         log.retained().fix_size(0);
@@ -100,7 +102,7 @@ pub(super) fn recover(
             configurations.clone(),
             &forks,
             &mut divergence,
-            &log,
+            &mut log,
         )
     };
     let state = identity.role.learns().then(recover).transpose()?;
@@ -109,6 +111,8 @@ pub(super) fn recover(
         KnownCommands::update(&mut *disk, service.version, (service.command_variants)())
     });
     let commands = commands.transpose().map_err(|error| OpenError::Log(error.into()))?;
+    // A wrong program has failed by now, and has left the way back open.
+    legacy::raise_to_oldest_peer(&mut log)?;
     let membership = match &state {
         Some(state) => state.learner.membership_status(),
         None => MembershipStatus { configurations, settled: true },
@@ -164,11 +168,10 @@ impl State {
         genesis: Configurations,
         forks: &ForkCheck,
         divergence: &mut DivergenceCheck,
-        log: &Log,
+        log: &mut Log,
     ) -> Result<Self, StartError> {
         let GraphConfig { service, cluster, me, database: folder, .. } = config;
         let me = *me;
-        let has_switched = log.version() >= FrameworkVersion::V3;
         let options = &cluster.snapshots;
         // With a database, `keep` counts commits. An export is only needed once.
         let keep = if folder.is_some() { 1 } else { options.keep };
@@ -176,7 +179,16 @@ impl State {
         let replica = match folder {
             Some(folder) => {
                 let snapshots = snapshots.get_mut();
-                folder.recover(service, snapshots, genesis, recovered.trimmed, has_switched)?
+                let stays_outdated = legacy::may_have_outdated_database(log);
+                let trimmed = recovered.trimmed;
+                let mut replica =
+                    folder.recover(service, snapshots, genesis.clone(), trimmed, stays_outdated)?;
+                if DatabaseFolder::is_outdated(&mut *replica) {
+                    // An old program must refuse the directory before it would miss its database.
+                    legacy::raise_to_oldest_peer(log)?;
+                    folder.convert_outdated(service, &mut replica, genesis)?;
+                }
+                replica
             }
             None => restore_newest(config, &snapshots, genesis, recovered.trimmed, divergence)?,
         };

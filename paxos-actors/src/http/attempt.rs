@@ -15,17 +15,15 @@ use actix_web::dev::ServiceResponse;
 use actix_web::http::StatusCode;
 use actix_web::{HttpMessage, HttpRequest};
 use paxos_core::internal::{CommandBasis, KeyUse};
-use paxos_core::{FrameworkVersion, IdempotencyKey, ReadLevel, Rejection, StateMachine};
+use paxos_core::{IdempotencyKey, ReadLevel, Rejection, StateMachine};
 use paxos_net::internal::{SharedBasis, execute_keyed};
 use paxos_net::{Client, ClientError};
-use thiserror::Error;
 use tokio::sync::Mutex;
 
 use super::HttpError;
 use super::headers::{IDEMPOTENCY_KEY, is_repeatable};
 use super::request_keys::RequestKeys;
 use super::state::ServerState;
-use crate::runtime::router::SharedRouter;
 
 /// What a request has done under its key. All its callers share this: otherwise, the command of a
 /// handler would get the reply to that of an extractor.
@@ -34,7 +32,6 @@ pub(super) struct KeyedAttempt {
     keys: Result<RequestKeys, HttpError>,
     /// Has the identity of the sender. Its queries do not count for the basis.
     client: Client,
-    router: SharedRouter,
     basis: SharedBasis,
     /// The number of the next command. The lock keeps the commands in order.
     next_command: Mutex<u32>,
@@ -60,15 +57,6 @@ struct HiddenEffect {
     is_replayable: bool,
 }
 
-/// Why the node cannot tell whether a key is used.
-#[derive(Debug, Error)]
-enum LookupError {
-    #[error("this node depends on one of an older release: try another one")]
-    OldRelease,
-    #[error(transparent)]
-    Call(ClientError),
-}
-
 /// The check of the answer to a request with a key.
 pub(super) struct AnswerCheck {
     /// Stands in if the request ends before a handler asks for its caller. A handler begins an
@@ -92,7 +80,6 @@ impl KeyedAttempt {
         let attempt = KeyedAttempt {
             keys: RequestKeys::of(request),
             client: server.sender_of(request).1,
-            router: server.router.clone(),
             basis: SharedBasis::default(),
             next_command: Mutex::new(0),
             knowledge: Cell::default(),
@@ -113,13 +100,12 @@ impl KeyedAttempt {
     ) -> Result<(S::Reply, bool), HttpError> {
         let keys = self.keys.as_ref().map_err(HttpError::clone)?;
         let mut number = self.next_command.lock().await;
-        let version = self.version();
         let basis = self.basis.current();
         let before = Knowledge { complete_at: None, ..self.knowledge.get() };
         // The doubt remains if the route drops this future.
         self.knowledge.set(Knowledge { is_in_doubt: true, ..before });
         let mut result = Err(ClientError::Rejected(Rejection::KeyReused));
-        for key in keys.forms(*number, &self.basis, version) {
+        for key in keys.forms(*number, &self.basis) {
             let has_memo = key.size() > IdempotencyKey::BYTES_MAX;
             result = execute_keyed::<S>(&self.client, key, command).await;
             match &result {
@@ -128,20 +114,14 @@ impl KeyedAttempt {
                 _ => break,
             }
         }
-        // The first version does not mark a stored reply.
-        let is_new = matches!(result, Ok((_, false))) && version >= FrameworkVersion::V2;
+        let is_new = matches!(result, Ok((_, false)));
         let mut knowledge = before.after(*number, result.as_ref().err());
         // No attempt has passed a new command, and without inputs all attempts decide alike.
         if is_new || (result.is_ok() && basis.is_empty()) {
             knowledge.complete_at = Some(basis);
         }
         self.knowledge.set(knowledge);
-        let is_key_used = match &result {
-            Ok(_) => true,
-            // Older releases do not count a command that has failed.
-            Err(error) => version >= FrameworkVersion::V4 && is_stored_refusal(error),
-        };
-        if is_key_used {
+        if result.as_ref().err().is_none_or(is_stored_refusal) {
             *number += 1;
             self.begin_memo((!is_new).then_some(*number));
         }
@@ -151,12 +131,8 @@ impl KeyedAttempt {
     /// Begins to record the reads for the next command. They get the answers of an earlier attempt,
     /// if that has run the command with the number `replay`.
     fn begin_memo(&self, replay: Option<u32>) {
-        let key = |number| self.keys.as_ref().ok()?.memo_key(number, self.version());
+        let key = |number| self.keys.as_ref().ok()?.memo_key(number);
         self.basis.begin_memo(replay.and_then(key));
-    }
-
-    fn version(&self) -> FrameworkVersion {
-        self.router.upkeep.status().required
     }
 
     /// The error that must replace an answer with this status, if any.
@@ -193,8 +169,6 @@ impl KeyedAttempt {
                 "another attempt with this Idempotency-Key has run a command: repeat the request \
                  to get its answer",
             )),
-            // Routes must keep working during an upgrade, as they did in the older release.
-            Err(LookupError::OldRelease) if status.is_success() => None,
             // This status denies no effect, and one that invites a repeat would hide a suspicion.
             Err(_) if status == StatusCode::INTERNAL_SERVER_ERROR => None,
             Err(error) if knowledge.has_effect => {
@@ -213,7 +187,7 @@ impl KeyedAttempt {
         &self,
         keys: &RequestKeys,
         first: u32,
-    ) -> Result<Option<HiddenEffect>, LookupError> {
+    ) -> Result<Option<HiddenEffect>, ClientError> {
         let mut number = first;
         let mut is_replayable = false;
         while let KeyUse::Used { has_effect, has_memo } = self.use_of(keys, number).await? {
@@ -226,7 +200,7 @@ impl KeyedAttempt {
         Ok(None)
     }
 
-    async fn use_of(&self, keys: &RequestKeys, number: u32) -> Result<KeyUse, LookupError> {
+    async fn use_of(&self, keys: &RequestKeys, number: u32) -> Result<KeyUse, ClientError> {
         let [short, whole] = keys.plain_forms(number);
         match self.look_up(&short).await? {
             KeyUse::OtherRequest if whole != short => self.look_up(&whole).await,
@@ -234,14 +208,10 @@ impl KeyedAttempt {
         }
     }
 
-    /// A witness relays the query, so a leader of an older release can receive it.
-    async fn look_up(&self, key: &IdempotencyKey) -> Result<KeyUse, LookupError> {
-        let found = match self.client.query(KeyUse::lookup(key), ReadLevel::Linearizable).await {
-            Ok(read) => KeyUse::from_answer(&read.answer),
-            Err(ClientError::Rejected(Rejection::NotACommand | Rejection::Unreadable(_))) => None,
-            Err(error) => return Err(LookupError::Call(error)),
-        };
-        found.ok_or(LookupError::OldRelease)
+    async fn look_up(&self, key: &IdempotencyKey) -> Result<KeyUse, ClientError> {
+        let read = self.client.query(KeyUse::lookup(key), ReadLevel::Linearizable).await?;
+        let invalid = || ClientError::Undecodable("the use of an idempotency key".to_owned());
+        KeyUse::from_answer(&read.answer).ok_or_else(invalid)
     }
 }
 

@@ -3,12 +3,12 @@
 use std::fmt::{self, Display};
 use std::str::FromStr;
 
-use paxos_core::{ClusterId, FrameworkVersion, Position, Slot};
+use paxos_core::{ClusterId, Position, Slot};
 use paxos_net::ClientError;
 
 use super::state::ServerState;
 
-/// As text: `SLOT.INDEX`, or `SLOT.INDEX.CLUSTER`.
+/// As text: `SLOT.INDEX.CLUSTER`. A caller may have stored an id without the last part.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct EventId {
     pub(super) position: Position,
@@ -16,10 +16,8 @@ pub(super) struct EventId {
 }
 
 impl EventId {
-    /// Until the switch, a stream may continue at a node that knows only the short form.
     pub(super) fn new(server: &ServerState, position: Position) -> Self {
-        let has_switched = server.router.upkeep.status().required >= FrameworkVersion::V4;
-        EventId { position, cluster: has_switched.then_some(server.cluster) }
+        EventId { position, cluster: Some(server.cluster) }
     }
 
     /// Whether this cluster can have sent the id.

@@ -2,7 +2,7 @@
 
 use actix_web::HttpRequest;
 use bytes::Bytes;
-use paxos_core::{FrameworkVersion, IdempotencyKey};
+use paxos_core::IdempotencyKey;
 use paxos_net::internal::SharedBasis;
 
 use super::arguments::without_cache_buster;
@@ -28,7 +28,7 @@ impl RequestKeys {
     pub(super) fn of(request: &HttpRequest) -> Result<Self, HttpError> {
         let header = single_value(request, IDEMPOTENCY_KEY)?.unwrap_or_default();
         // The draft of the IETF puts a key in quotes. They stay a part of it, because a repeat may
-        // arrive at a node of release 0.5.0, which would take the bare text for a new key.
+        // arrive at a node of the previous release, which takes the bare text for a new key.
         if !(1..=KEY_MAX).contains(&header.len()) || header == "\"\"" {
             let message = format!("{IDEMPOTENCY_KEY} must have 1 to {KEY_MAX} characters");
             return Err(HttpError::invalid(message));
@@ -44,36 +44,23 @@ impl RequestKeys {
     }
 
     /// The key for the memo of the command with this number; `None` if the request has no memos.
-    pub(super) fn memo_key(
-        &self,
-        number: u32,
-        version: FrameworkVersion,
-    ) -> Option<IdempotencyKey> {
-        self.has_memos(version).then(|| self.key(number, &self.short_url))
+    pub(super) fn memo_key(&self, number: u32) -> Option<IdempotencyKey> {
+        self.may_run_commands.then(|| self.key(number, &self.short_url))
     }
 
     /// The form of a new key, followed by those that an earlier attempt may have used instead. All
     /// have the same text in the log, so the command runs under at most one of them.
     ///
-    /// Releases before [`FrameworkVersion::V3`] include the cache buster, and those before
-    /// [`FrameworkVersion::V4`] attach no basis. New keys follow them until the cluster has
-    /// switched, because a repeat may arrive at a node of such a release.
-    pub(super) fn forms(
-        &self,
-        number: u32,
-        inputs: &SharedBasis,
-        version: FrameworkVersion,
-    ) -> Vec<IdempotencyKey> {
+    /// Stored keys outlive an upgrade. Older ones have no basis, or include the cache buster.
+    pub(super) fn forms(&self, number: u32, inputs: &SharedBasis) -> Vec<IdempotencyKey> {
         let [short, whole] = self.plain_forms(number);
         let basis = inputs.current();
         let with_basis = basis.attach_to(&short);
-        let with_memo = if self.has_memos(version) { inputs.attach_memo(&short) } else { None };
-        let mut forms = if version >= FrameworkVersion::V4 && !basis.is_empty() {
-            vec![with_basis, short, whole]
-        } else if version >= FrameworkVersion::V3 {
+        let with_memo = if self.may_run_commands { inputs.attach_memo(&short) } else { None };
+        let mut forms = if basis.is_empty() {
             vec![short, whole, with_basis]
         } else {
-            vec![whole, short, with_basis]
+            vec![with_basis, short, whole]
         };
         forms.dedup();
         if let Some(with_memo) = with_memo {
@@ -88,10 +75,6 @@ impl RequestKeys {
         let whole =
             if self.url == self.short_url { short.clone() } else { self.key(number, &self.url) };
         [short, whole]
-    }
-
-    fn has_memos(&self, version: FrameworkVersion) -> bool {
-        version >= FrameworkVersion::V4 && self.may_run_commands
     }
 
     fn key(&self, number: u32, url: &str) -> IdempotencyKey {

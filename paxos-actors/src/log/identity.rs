@@ -94,20 +94,15 @@ impl DataIdentity {
     }
 }
 
-/// Turns an empty directory into the data directory of a node, durably.
+/// Turns an empty directory into the data directory of a node, durably. It gets the format of
+/// `version`: the latest one in a new cluster, and that of the oldest peer in a running one.
 ///
 /// The identity is written last, so a directory with an identity also has a log. A lost log is
 /// therefore never mistaken for a new one.
 ///
-/// The directory has the lowest supported format, because its cluster may still run that version.
-///
 /// # Errors
 /// See [`FormatError`].
-pub fn format(disk: &mut dyn Disk, identity: &DataIdentity) -> Result<(), FormatError> {
-    format_with_version(disk, identity, FrameworkVersion::V1)
-}
-
-fn format_with_version(
+pub fn format(
     disk: &mut dyn Disk,
     identity: &DataIdentity,
     version: FrameworkVersion,
@@ -131,7 +126,7 @@ pub fn format_for_rejoin(
     if let Some(found) = disk.list()?.into_iter().find(|name| belongs_to_log(name)) {
         return Err(FormatError::NotEmpty { path: disk.path().to_owned(), found });
     }
-    write_first_files(disk, identity, life, FrameworkVersion::V3)
+    write_first_files(disk, identity, life, FrameworkVersion::OLDEST_PEER)
 }
 
 /// Whether this name in a data directory is that of the identity, a segment, the snapshots, or a
@@ -166,18 +161,6 @@ fn write_first_files(
     disk.prepare(TEMPORARY, text.len() as u64);
     publish(disk, TEMPORARY, IDENTITY, &text)?;
     Ok(())
-}
-
-/// Like [`format()`], for a node of a new cluster. Such a cluster has no members of an earlier
-/// release, so it begins with the latest version of the framework.
-///
-/// # Errors
-/// See [`format()`].
-pub fn format_for_new_cluster(
-    disk: &mut dyn Disk,
-    identity: &DataIdentity,
-) -> Result<(), FormatError> {
-    format_with_version(disk, identity, FrameworkVersion::LATEST)
 }
 
 /// Changes the identity file in one step, durably.
@@ -269,7 +252,7 @@ fn parse(path: PathBuf, text: &[u8]) -> Result<(DataIdentity, DirectoryState), O
     if migrating || has_format(&FrameworkVersion::V0) {
         return Err(OpenError::NeedsMigration { path });
     }
-    let Some(version) = FrameworkVersion::supported().find(has_format) else {
+    let Some(version) = FrameworkVersion::readable().find(has_format) else {
         let known = FrameworkVersion::LATEST.data_format().into();
         return Err(match format {
             found if found > known => OpenError::NewerFormat { path, found, known },

@@ -54,7 +54,7 @@ pub use directory::Directory;
 pub use disk::{Disk, DiskError, DiskOperation, Preparation};
 pub use error::{FormatError, LogError, OpenError};
 pub use frame::FrameError;
-pub use identity::{DataIdentity, format, format_for_new_cluster, format_for_rejoin};
+pub use identity::{DataIdentity, format, format_for_rejoin};
 pub(crate) use identity::{
     FormatHeader, belongs_to_log, read as read_identity, read_any as read_any_identity,
     replace_file, replace_identity,

@@ -121,6 +121,7 @@ pub(super) fn hidden_release(
 
 #[cfg(test)]
 mod tests {
+    use paxos_core::FrameworkVersion;
     use paxos_core::{Ballot, ClusterId, MemberRole, Membership, NodeId, Value};
 
     use super::*;
@@ -133,7 +134,7 @@ mod tests {
         let mut disk = MemoryDisk::new().shared();
         let genesis = Membership::of_voters([(NodeId(1), "n1:1".to_owned())]).unwrap();
         let identity = DataIdentity { cluster, node, genesis, role: MemberRole::Learner };
-        format(&mut disk, &identity).unwrap();
+        format(&mut disk, &identity, FrameworkVersion::OLDEST_DATA).unwrap();
         let options = LogOptions { segment_bytes: 65536, ..LogOptions::default() };
         let (mut log, ..) = Log::open(Box::new(disk.clone()), cluster, node, options).unwrap();
         let chosen = |slot| Record::Chosen { slot, ballot: Ballot::ZERO, value: Some(Value::Noop) };
@@ -151,7 +152,7 @@ mod tests {
         let name = segment::name(1);
         let damage_after = |bytes: &[u8]| {
             let mut disk = MemoryDisk::new().shared();
-            format(&mut disk, &identity).unwrap();
+            format(&mut disk, &identity, FrameworkVersion::OLDEST_DATA).unwrap();
             disk.write_at(&name, 0, bytes).unwrap();
             let mut damage = Vec::new();
             salvage(&mut disk, &identity, None, &mut damage).unwrap();

@@ -59,13 +59,6 @@ pub(super) fn crc(cluster: ClusterId, header: &[u8], state: &[u8]) -> u32 {
     crc32c::crc32c_append(crc32c::crc32c_append(crc, &header[..CRC.start]), state)
 }
 
-/// The header that has this manifest.
-pub(super) fn header_from(manifest: &Manifest) -> [u8; HEADER] {
-    let mut header = header_without_crc(manifest.end, manifest.bytes - HEADER as u64);
-    header[CRC].copy_from_slice(&manifest.crc32c.to_le_bytes());
-    header
-}
-
 pub(super) fn check(
     cluster: ClusterId,
     manifest: &Manifest,

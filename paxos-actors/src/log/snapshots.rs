@@ -1,6 +1,5 @@
 //! Snapshots on disk. A snapshot gets its final name only after all of it is written and synced.
 
-mod backup_copy;
 pub(super) mod state_file;
 mod streams;
 
@@ -11,7 +10,6 @@ use paxos_core::{ClusterId, LocalMessage, Manifest, Slot, SnapshotSyncOptions};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use self::backup_copy::BackupCopy;
 use self::streams::read_content;
 use super::disk::{Disk, DiskError};
 use super::partial::{self, MARKS, Partial};
@@ -153,8 +151,6 @@ pub struct Snapshots {
     read_check: ReadCheck,
     /// The end of a damaged snapshot. The next one replaces it, because a start reads all headers.
     damaged: Option<Slot>,
-    /// The copy that the backup of an older release is reading.
-    backup_copy: Option<BackupCopy>,
 }
 
 impl Snapshots {
@@ -202,7 +198,6 @@ impl Snapshots {
             read_times: ReadTimes::default(),
             read_check: ReadCheck::default(),
             damaged: None,
-            backup_copy: None,
         })
     }
 
@@ -493,7 +488,6 @@ impl Snapshots {
         self.disk.sync_dir()?;
         self.stored.retain(|stored| stored.end != manifest.end);
         self.read_check = ReadCheck::default();
-        self.backup_copy = None;
         let replaced = self.damaged.take_if(|end| *end <= manifest.end);
         let damaged: Vec<_> =
             self.stored.extract_if(.., |snapshot| Some(snapshot.end) == replaced).collect();

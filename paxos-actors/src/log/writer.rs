@@ -305,18 +305,12 @@ impl Log {
         self.directory.lease
     }
 
-    /// Stores the length of leases. Programs of version 1 would ignore it, so they are locked out.
     pub(crate) fn store_lease(&mut self, length: Duration) -> Result<(), LogError> {
-        let version = self.version().max(FrameworkVersion::V2);
-        self.change_directory(DirectoryState {
-            version,
-            lease: Some(length),
-            ..self.directory.clone()
-        })
+        self.change_directory(DirectoryState { lease: Some(length), ..self.directory.clone() })
     }
 
-    /// Gives the data directory the format of `version`, if that is higher. Call it only after the
-    /// cluster has switched: programs without that version then refuse the directory.
+    /// Gives the data directory the format of `version`, if that is higher. Programs without that
+    /// version then refuse the directory.
     ///
     /// # Errors
     /// See [`LogError`].
@@ -342,20 +336,19 @@ impl Log {
         &self.directory.ancestry
     }
 
-    /// Stores the runs of this node. With an earlier format or a full disk, the next change of the
-    /// directory stores them.
+    /// Stores the runs of this node. With a full disk, the next change of the directory stores them.
     pub(crate) fn store_runs(&mut self, runs: RunAncestry) -> Result<(), LogError> {
         self.directory.ancestry.runs = runs;
-        match self.store_ancestry() {
+        match self.change_directory(self.directory.clone()) {
             Err(LogError::NoSpace { .. }) => Ok(()),
             stored => stored,
         }
     }
 
-    /// Stores the forks that this node knows. With an earlier format, its change stores them.
+    /// Stores the forks that this node knows.
     pub(crate) fn store_forks(&mut self, forks: Vec<Fork>) -> Result<(), LogError> {
         self.directory.ancestry.forks = forks;
-        self.store_ancestry()
+        self.change_directory(self.directory.clone())
     }
 
     /// The numbers of the continuous backups that the node has known.
@@ -365,13 +358,6 @@ impl Log {
 
     pub(crate) fn store_backups(&mut self, backups: Vec<u64>) -> Result<(), LogError> {
         self.change_directory(DirectoryState { backups, ..self.directory.clone() })
-    }
-
-    fn store_ancestry(&mut self) -> Result<(), LogError> {
-        match self.directory.stored_ancestry() {
-            Some(_) => self.change_directory(self.directory.clone()),
-            None => Ok(()),
-        }
     }
 
     fn change_directory(&mut self, state: DirectoryState) -> Result<(), LogError> {

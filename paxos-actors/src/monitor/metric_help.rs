@@ -2,7 +2,7 @@
 
 use prometheus::Opts;
 
-const HELP: [(&str, &str); 47] = [
+const HELP: [(&str, &str); 43] = [
     ("paxos_finding", "1 while the node has a finding with this symptom."),
     ("paxos_leader", "The id of the leader; 0 if the node knows none."),
     ("paxos_is_leader", "1 if this node leads."),

@@ -1,6 +1,6 @@
 //! The figures of a node, in the text format of Prometheus.
 
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use paxos_core::RoleKind;
 use paxos_net::client::LocalNode;

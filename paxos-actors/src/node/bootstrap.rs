@@ -9,6 +9,7 @@ use std::io::{ErrorKind, Write};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use paxos_core::FrameworkVersion;
 use paxos_core::membership::MembershipError;
 use paxos_core::{
     ClusterId, ElectionOptions, ElectionPolicy, Member, MemberRole, Membership, NodeId, Quorums,
@@ -413,8 +414,7 @@ fn create(
         let genesis = genesis.clone();
         let identity = DataIdentity { cluster, node, genesis, role: member.role };
         let mut data = create_unformatted_folder(&home, &authority, &identity, &member.address)?;
-        // A new cluster has no members of an earlier release, so it need not wait for any.
-        log::format_for_new_cluster(&mut data, &identity)?;
+        log::format(&mut data, &identity, FrameworkVersion::LATEST)?;
         fill(&identity, &home.join(DATA))?;
         if let Some(priority) = priorities.get(&node) {
             write(home.join(NodeSettings::FILE), &format!("priority = {priority}\n"))?;
@@ -466,7 +466,7 @@ pub fn create_node_folder_at(
     address: &str,
 ) -> Result<(), InitError> {
     let mut data = create_unformatted_folder(folder, authority, identity, address)?;
-    Ok(log::format(&mut data, identity)?)
+    Ok(log::format(&mut data, identity, FrameworkVersion::OLDEST_PEER)?)
 }
 
 /// Saves the certificate of a node, and returns its empty data directory.

@@ -1,5 +1,5 @@
 //! What a program calls: [`bootstrap`] creates the files of a cluster, [`Node`] runs a node, and
-//! [`NodeHandle`] controls one that runs in the background. `legacy` migrates old data.
+//! [`NodeHandle`] controls one that runs in the background.
 
 mod address_wait;
 mod address_watch;
@@ -11,7 +11,6 @@ mod disk_watch;
 mod external_detector;
 pub(crate) mod formation;
 mod handle;
-pub(crate) mod legacy;
 mod lost_directory;
 mod member;
 mod node_of;
@@ -44,12 +43,12 @@ pub use self::config::NodeConfig;
 pub use self::external_detector::{ExternalDetector, NotExternal};
 pub use self::formation::{FoundingError, PeerConfig};
 pub use self::handle::NodeHandle;
-pub use self::legacy::{Migration, MigrationError, MigrationReport};
 pub use self::node_of::NodeOf;
 pub use self::replay::{LogReplay, LogReplayError};
 pub use self::stopped::{SalvagedState, StoppedNode};
 pub use self::subscriptions::Published;
 use crate::config::start_error::StartError;
+pub use crate::legacy::{Migration, MigrationError, MigrationReport};
 pub use crate::runtime::failure::Failure;
 pub use crate::runtime::service::LoggedCommand;
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use paxos_core::Life;
 use paxos_net::client::RejoinPlan;
-use paxos_net::protocol::{PeerRefusal, Refused};
+use paxos_net::protocol::PeerRefusal;
 use paxos_net::{Client, ClientConfig, ClientError, Credentials, Identity};
 use tokio::time::{sleep, timeout};
 
@@ -251,9 +251,6 @@ impl From<ClientError> for Setback {
                  cluster file were replaced, restart it with the current file. If too few are \
                  left, {RESTORE_ADVICE}: {error}"
             ),
-            ClientError::Refused(Refused::Unsupported) => {
-                "the leader runs a release before 0.3.0: use `members replace`".to_owned()
-            }
             _ => error.to_string(),
         })
     }

@@ -13,12 +13,12 @@ use paxos_core::{
 use tempfile::TempDir;
 use thiserror::Error;
 
-use super::legacy;
 use super::replay::LogReplay;
 use crate::actors::state::database::folder::{FreeSpace, database_of, is_database};
 use crate::config::start_error::StartError;
 use crate::database::state_machine::PlainFileCounts;
 use crate::database::{AnyDatabase, DiskStateMachine, OnDisk, applied_position_of};
+use crate::legacy;
 use crate::log::staging::private_folder;
 use crate::log::{SNAPSHOTS, SnapshotContent};
 use crate::runtime::clock::Clock;

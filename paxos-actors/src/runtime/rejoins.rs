@@ -11,8 +11,8 @@ pub(crate) fn obstacle(router: &Router, known: &MembershipStatus, node: NodeId) 
     let others: Vec<_> =
         membership.members.keys().copied().filter(|member| *member != node).collect();
     let framework = router.upkeep.status().replica.map(|replica| replica.framework);
-    if framework < Some(FrameworkVersion::V3) {
-        Some("the cluster has not switched to release 0.3.0: use `members replace`".to_owned())
+    if !framework.is_some_and(FrameworkVersion::has_lives) {
+        Some("the log has not switched to this release yet: upgrade all nodes".to_owned())
     } else if !router.forks.admit_messages(node) {
         Some(format!(
             "the cluster has an alarm about the history of node {number}: read it in `status`"

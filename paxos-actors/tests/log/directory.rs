@@ -8,6 +8,7 @@ use std::process::Command;
 use paxos_actors::log::{
     Directory, DirectoryLock, Disk, DiskError, LockError, Log, LogOptions, OpenError, format,
 };
+use paxos_core::FrameworkVersion;
 use paxos_core::Recovered;
 
 use crate::support::*;
@@ -24,7 +25,7 @@ fn a_log_in_a_real_directory_reads_back() {
     let path = place.path().join("data");
     let mut disk = Directory::create(&path).unwrap();
     let _lock = DirectoryLock::acquire(&path).unwrap();
-    format(&mut disk, &identity()).unwrap();
+    format(&mut disk, &identity(), FrameworkVersion::OLDEST_DATA).unwrap();
     let mut groups = Vec::new();
     for run in 1..=3 {
         let (mut log, recovered) = open(&path).unwrap();
@@ -49,7 +50,7 @@ fn a_log_in_a_real_directory_reads_back() {
 #[test]
 fn released_segments_are_removed_from_the_real_directory() {
     let place = tempfile::tempdir().unwrap();
-    format(&mut Directory::new(place.path()), &identity()).unwrap();
+    format(&mut Directory::new(place.path()), &identity(), FrameworkVersion::OLDEST_DATA).unwrap();
     let (mut log, _) = open(place.path()).unwrap();
     for slot in 1..=60 {
         log.append(&[accepted(slot, 1, &"v".repeat(1000))]).unwrap();
@@ -113,7 +114,7 @@ fn reading_creates_no_lock_file() {
 fn files_of_a_real_directory_are_reused() {
     use std::os::unix::fs::MetadataExt;
     let place = tempfile::tempdir().unwrap();
-    format(&mut Directory::new(place.path()), &identity()).unwrap();
+    format(&mut Directory::new(place.path()), &identity(), FrameworkVersion::OLDEST_DATA).unwrap();
     let mut inodes = std::collections::BTreeSet::new();
     let mut segments = 0;
     for run in 0..3 {

@@ -6,8 +6,8 @@ use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
 use paxos_actors::log::{
     DataIdentity, FormatError, Log, LogOptions, MemoryDisk, OpenError, format,
-    format_for_new_cluster,
 };
+use paxos_core::FrameworkVersion;
 use paxos_core::{
     Ballot, ClusterId, MemberRole, Membership, NodeId, Random, Record, Recovered, Slot,
 };
@@ -40,7 +40,7 @@ impl Machine {
     /// A machine whose frames have a CRC.
     pub fn with_format_8() -> Self {
         let machine = Machine::blank();
-        format(&mut machine.disk.clone(), &identity()).unwrap();
+        format(&mut machine.disk.clone(), &identity(), FrameworkVersion::OLDEST_DATA).unwrap();
         machine
     }
 
@@ -54,7 +54,7 @@ impl Machine {
     }
 
     pub fn format(&self) -> Result<(), FormatError> {
-        format_for_new_cluster(&mut self.disk.clone(), &identity())
+        format(&mut self.disk.clone(), &identity(), FrameworkVersion::LATEST)
     }
 
     pub fn open(&self) -> Result<(Log, Recovered), OpenError> {

@@ -2,9 +2,7 @@
 
 use std::io::ErrorKind;
 
-use paxos_actors::log::{
-    Directory, Disk, LogError, LogReaderId, OpenError, format_for_new_cluster,
-};
+use paxos_actors::log::{Directory, Disk, LogError, LogReaderId, OpenError, format};
 use paxos_core::{FrameworkVersion, Slot};
 
 use crate::support::*;
@@ -95,7 +93,7 @@ fn each_directory_has_its_own_secret() {
     let [(identity, _), (_, segment)] = [(); 2].map(|()| {
         let place = tempfile::tempdir().unwrap();
         let mut disk = Directory::new(place.path());
-        format_for_new_cluster(&mut disk, &identity()).unwrap();
+        format(&mut disk, &identity(), FrameworkVersion::LATEST).unwrap();
         (disk.read(IDENTITY).unwrap(), disk.read(FIRST).unwrap())
     });
     let machine = Machine::blank();

@@ -10,7 +10,6 @@ mod headers;
 mod logins;
 mod repeats;
 
-use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::os::unix::fs::PermissionsExt;
@@ -21,7 +20,6 @@ use crate::support::Cluster;
 use actix_web::HttpResponse;
 use actix_web::web::get;
 use paxos_actors::http::{BODY_MAX, HttpCaller, HttpError, Method, Routes};
-use paxos_actors::log::{self, Directory};
 use paxos_actors::{
     NodeHandle, NodeId, ReadLevel, SessionId, StartError, StateMachine, TopicFilter,
 };
@@ -114,15 +112,6 @@ impl Servers {
             node.stop().await;
         }
     }
-}
-
-/// Keeps a new cluster of one node in the first version of the framework.
-fn hold_first_version(files: &Cluster) {
-    let identity = files.config(1).inspect().unwrap().identity().clone();
-    let data = files.folder(1).join("data");
-    fs::remove_dir_all(&data).unwrap();
-    log::format(&mut Directory::create(data).unwrap(), &identity).unwrap();
-    fs::write(files.folder(1).join("settings.toml"), "hold_upgrade = true").unwrap();
 }
 
 async fn send_raw(address: SocketAddr, text: String) -> (u16, String) {

@@ -5,6 +5,7 @@ pub mod ids;
 pub(crate) mod life;
 pub mod payload;
 pub mod random;
+mod rules;
 pub(crate) mod version;
 
 pub use life::Life;

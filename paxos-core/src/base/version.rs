@@ -6,7 +6,8 @@ use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 /// A version of the framework's messages, log entries, snapshot layout and replay rules. A release
-/// that changes any of them has the next version, and supports all versions from [`Self::V1`] on.
+/// that changes any of them has the next version. It reads the data of all earlier ones, and speaks
+/// its own protocol and that of its predecessor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct FrameworkVersion(u32);
@@ -27,6 +28,11 @@ impl FrameworkVersion {
     pub const V4: Self = Self(4);
     /// The highest version that this program supports.
     pub const LATEST: Self = Self::V4;
+    /// The lowest version whose data this program opens without a migration. Every log that begins
+    /// empty begins in it.
+    pub const OLDEST_DATA: Self = Self::V1;
+    /// The lowest version whose nodes and clients can connect to this program.
+    pub const OLDEST_PEER: Self = Self::V4;
 
     /// The number of its network protocol.
     pub const fn protocol(self) -> u32 {
@@ -43,14 +49,15 @@ impl FrameworkVersion {
         self.counted_from(4)
     }
 
-    /// The versions in which this program can run a cluster, lowest first.
-    pub fn supported() -> impl Iterator<Item = Self> {
-        (Self::V1.0..=Self::LATEST.0).map(Self)
+    /// The versions whose data this program opens, lowest first.
+    pub fn readable() -> impl Iterator<Item = Self> {
+        (Self::OLDEST_DATA.0..=Self::LATEST.0).map(Self)
     }
 
     /// The version for a connection to a program with this protocol; `None` if it is too old.
     pub fn negotiate(protocol: u32) -> Option<Self> {
-        Self::supported().filter(|version| version.protocol() <= protocol).last()
+        let common = Self::readable().filter(|version| version.protocol() <= protocol).last();
+        common.filter(|common| *common >= Self::OLDEST_PEER)
     }
 
     /// Each format has the number 2 in `V0` and `in_v1` in `V1`, and rises with each version.
@@ -129,9 +136,7 @@ mod tests {
     #[test]
     fn a_connection_uses_the_highest_common_version() {
         assert_eq!(FrameworkVersion::negotiate(12), None);
-        assert_eq!(FrameworkVersion::negotiate(13), Some(FrameworkVersion::V1));
-        assert_eq!(FrameworkVersion::negotiate(14), Some(FrameworkVersion::V2));
-        assert_eq!(FrameworkVersion::negotiate(15), Some(FrameworkVersion::V3));
+        assert_eq!(FrameworkVersion::negotiate(15), None);
         assert_eq!(FrameworkVersion::negotiate(16), Some(FrameworkVersion::V4));
         assert_eq!(FrameworkVersion::negotiate(u32::MAX), Some(FrameworkVersion::LATEST));
     }

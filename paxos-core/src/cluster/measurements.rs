@@ -45,8 +45,8 @@ pub struct LinkMeasurement {
     pub carries_relays: bool,
     /// The age of the oldest relayed request that has not reached the peer yet.
     pub relay_lag: Duration,
-    /// Whether the peer runs [`FrameworkVersion::V1`](crate::FrameworkVersion::V1).
-    pub has_old_peer: bool,
+    /// Always false. Protocol 16 has this field in the status of a node.
+    has_old_peer: bool,
 }
 
 impl LinkMeasurement {
@@ -74,12 +74,6 @@ impl LinkMeasurement {
     /// Whether the peer is so far away that it pays to send more at once.
     pub fn is_far(&self) -> bool {
         self.base >= Self::FAR
-    }
-
-    /// Whether larger answers help a lagging peer. An old one stores only the slots of its window,
-    /// and asks again for a chunk that is still arriving.
-    pub(crate) fn takes_large_answers(&self) -> bool {
-        self.is_far() && !self.has_old_peer
     }
 
     /// The longest time between two heartbeats of a working peer. After a loss, congestion control

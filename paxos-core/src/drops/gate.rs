@@ -174,7 +174,7 @@ impl DropGate {
         framework: FrameworkVersion,
         configurations: &Configurations,
     ) -> GateDecision {
-        if slot < self.note.completed_below || framework < FrameworkVersion::V4 {
+        if slot < self.note.completed_below || !framework.drops_commands() {
             return GateDecision::Run;
         }
         let attempt = self.follow_verdicts(slot);
@@ -327,9 +327,7 @@ impl DropGate {
     }
 
     fn needs_bound(&self, framework: FrameworkVersion) -> bool {
-        self.note.doubtful_below.is_none()
-            && self.options.consents
-            && framework >= FrameworkVersion::V4
+        self.note.doubtful_below.is_none() && self.options.consents && framework.drops_commands()
     }
 
     fn completed_from(&self, first: Slot) -> DropMessage {

@@ -8,7 +8,6 @@ pub(crate) mod digests;
 pub(crate) mod drops;
 pub(crate) mod key_limits;
 pub(crate) mod link_survey;
-pub mod migrated;
 
 pub use announcement::{Announcement, ServiceTypes};
 pub use digests::{Digests, LogDigest, StateDigest};
@@ -25,7 +24,7 @@ use crate::cluster::lease_setting::LeaseChange;
 use crate::cluster::membership::Configurations;
 use crate::extension::drops::{DropEntry, DropMessage};
 use crate::extension::link_survey::{SurveyAnswer, SurveyRound};
-use crate::extension::migrated::MigratedBatch;
+use crate::legacy::migrated::MigratedBatch;
 
 /// A message between nodes. A link drops it if the peer does not support it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]

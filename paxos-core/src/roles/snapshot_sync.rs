@@ -259,7 +259,7 @@ impl SnapshotSync {
         let SnapshotSyncOptions { chunk_bytes, bytes_per_second, .. } = self.options;
         let link = self.measured.link(to);
         let mut wanted = 0;
-        if link.takes_large_answers() {
+        if link.is_far() {
             wanted = link.window_bytes.saturating_mul(ROUND_TRIPS_PER_CHUNK);
         }
         if self.exports_on_demand {

@@ -88,7 +88,7 @@ impl<'a> Context<'a> {
             identity,
             events,
             migrated: false,
-            framework: FrameworkVersion::V1,
+            framework: FrameworkVersion::OLDEST_DATA,
             encoding: Encoding::Compact,
             date: None,
             first_number: 1,

@@ -12,7 +12,6 @@ mod event_index;
 pub mod events;
 mod key_table;
 pub(crate) mod key_use;
-pub mod keyed_replies;
 mod large_events;
 pub mod limits;
 pub(crate) mod read_memo;

@@ -6,18 +6,16 @@ pub(crate) mod cursor;
 pub(crate) mod dropping;
 pub(crate) mod history_mark;
 pub(crate) mod keys;
-mod migrated;
-pub(crate) mod old_readers;
 pub(crate) mod overdue;
 mod persistence;
 mod recent_batches;
 mod snapshot;
 pub(crate) mod streams;
 pub(crate) mod types;
+pub(crate) mod value_hash;
 mod verification;
 
 pub use cursor::LogCursor;
-pub use old_readers::relabel_snapshot;
 pub use snapshot::{service_of_snapshot, snapshot_for_new_cluster};
 pub use types::AcceptedEncodings;
 
@@ -30,11 +28,11 @@ use serde::{Deserialize, Serialize};
 use twox_hash::XxHash3_64;
 
 use self::dropping::CommandWatch;
-use self::old_readers::convert_value;
 use self::overdue::OverdueTimer;
 use self::recent_batches::RecentBatches;
 use self::snapshot::ReplicaExtension;
 use self::types::CompactData;
+use self::value_hash::hash_after;
 use crate::ancestry::Lineage;
 use crate::base::ids::{Ballot, Origin, SessionId, Slot, Time};
 use crate::base::payload;
@@ -47,14 +45,14 @@ use crate::extension::ExtendedEntry;
 use crate::extension::announcement::Announcement;
 use crate::extension::digests::LogDigest;
 use crate::extension::drops::{CommandPlace, DropEntry};
+use crate::legacy::keyed_replies::KeyedReplies;
 use crate::protocol::local::{LocalMessage, Restored};
 use crate::protocol::value::{Batch, Value};
 use crate::service::access::{Access, AccessContext};
-use crate::service::batch::{Commands, Decoded, Undecodable, encode};
+use crate::service::batch::{Commands, Decoded, Undecodable};
 use crate::service::drop_history::DropHistory;
 use crate::service::events::{Event, TopicFilter};
 use crate::service::key_table::KeyTable;
-use crate::service::keyed_replies::KeyedReplies;
 use crate::service::limits::{RESULT_MAX, oversized_reply};
 use crate::service::rejection::Rejection;
 use crate::service::sessions::{Admission, Sessions};
@@ -67,11 +65,11 @@ use crate::service::values::{decode_request, encode_answer, encode_result};
 /// Invariant: two replicas that applied the same slots have equal snapshots.
 #[derive(Debug)]
 pub struct Replica<S> {
-    machine: S,
-    sessions: Sessions,
+    pub(crate) machine: S,
+    pub(crate) sessions: Sessions,
     keyed_replies: KeyedReplies,
     keys: KeyTable,
-    configurations: Configurations,
+    pub(crate) configurations: Configurations,
     framework: FrameworkVersion,
     /// The first slot that is not applied.
     next: Slot,
@@ -142,7 +140,7 @@ impl<S: StateMachine> Replica<S> {
             keyed_replies: KeyedReplies::default(),
             keys: KeyTable::default(),
             configurations: genesis,
-            framework: FrameworkVersion::V1,
+            framework: FrameworkVersion::OLDEST_DATA,
             next: Slot::FIRST,
             stamp: Time(0),
             leader: Ballot::ZERO,
@@ -201,7 +199,7 @@ impl<S: StateMachine> Replica<S> {
     /// The size of all values since the cluster has switched to [`FrameworkVersion::V2`]; `None`
     /// before that.
     pub fn log_bytes(&self) -> Option<u64> {
-        self.is_extended().then_some(self.extension.log_bytes)
+        self.framework.has_dates_and_hashes().then_some(self.extension.log_bytes)
     }
 
     /// The indexes of the outcomes of the last slot that are stored replies to an idempotency key.
@@ -301,10 +299,6 @@ impl<S: StateMachine> Replica<S> {
         if needs > version { Err(Rejection::TooNew { needs, runs: version }) } else { Ok(()) }
     }
 
-    fn is_extended(&self) -> bool {
-        self.framework >= FrameworkVersion::V2
-    }
-
     fn version_in(&self, slot: Slot) -> u32 {
         self.configurations.at(slot).service_version
     }
@@ -358,13 +352,13 @@ impl<S: StateMachine> Replica<S> {
         };
         self.upgrade_service(slot, version, &mut applied.events);
         self.next = slot.next();
-        if self.is_extended() {
+        if self.framework.has_dates_and_hashes() {
             self.extension.values = hash_after(self.extension.values, value);
             self.extension.log_bytes = self.extension.log_bytes.saturating_add(bytes_of(value));
             self.extension.offsets.on_slot(slot, &self.configurations);
         }
         self.lineage.push(value);
-        if framework < FrameworkVersion::V3 && self.framework >= FrameworkVersion::V3 {
+        if !framework.has_lineage() && self.framework.has_lineage() {
             self.lineage = Lineage::begin(self.next, self.extension.values);
             let leader = self.leader.max(self.extension.offsets.newest_leader());
             self.recent = RecentBatches::at_switch(slot, leader, self.stamp);
@@ -403,10 +397,11 @@ impl<S: StateMachine> Replica<S> {
         batch: &Batch,
         entry: ExtendedEntry,
     ) -> Result<Applied, Undecodable> {
+        let since = entry.since();
         match entry {
             ExtendedEntry::Migrated(migrated) => self.run_migrated(slot, batch, &migrated),
             ExtendedEntry::Announce(Announcement { date, types }) => {
-                self.framework = self.framework.max(FrameworkVersion::V2);
+                self.framework = self.framework.max(since);
                 if let Some(types) = types
                     && !self.extension.offsets.is_late(batch)
                 {
@@ -419,11 +414,11 @@ impl<S: StateMachine> Replica<S> {
             }
             ExtendedEntry::Lease(change) => {
                 self.extension.lease = self.extension.lease.changed(change);
-                self.run_entry(slot, batch, ExtendedEntry::Upgrade(FrameworkVersion::V2))
+                self.run_entry(slot, batch, ExtendedEntry::Upgrade(since))
             }
             ExtendedEntry::KeyLimits(change) => {
                 self.keys.change_limits(change);
-                self.run_entry(slot, batch, ExtendedEntry::Upgrade(FrameworkVersion::V2))
+                self.run_entry(slot, batch, ExtendedEntry::Upgrade(since))
             }
             ExtendedEntry::Drops(entry) => {
                 let mut events = Vec::new();
@@ -482,7 +477,7 @@ impl<S: StateMachine> Replica<S> {
         Ok(Applied { origin: Some(origin), outcomes, events })
     }
 
-    fn context<'a>(
+    pub(crate) fn context<'a>(
         &self,
         slot: Slot,
         identity: &'a str,
@@ -505,7 +500,7 @@ impl<S: StateMachine> Replica<S> {
     /// point on every node. Between two calls of [`StateMachine::on_leader_change`], the clock of
     /// one leader advances the time. A late batch of an earlier leader therefore counts as two
     /// changes: the clock of that leader may be ahead by the time that the cluster had no leader.
-    fn advance_time(&mut self, mut context: Context<'_>, batch: &Batch) {
+    pub(crate) fn advance_time(&mut self, mut context: Context<'_>, batch: &Batch) {
         self.advance_clock(batch, None);
         context.time = self.time();
         context.date = self.date();
@@ -513,7 +508,7 @@ impl<S: StateMachine> Replica<S> {
     }
 
     fn advance_clock(&mut self, batch: &Batch, date: Option<Duration>) {
-        if self.is_extended() {
+        if self.framework.has_dates_and_hashes() {
             self.extension.offsets.on_batch(self.stamp, batch, date);
         }
         self.stamp = self.stamp.max(batch.stamp);
@@ -611,7 +606,7 @@ impl<S: StateMachine> Replica<S> {
     }
 
     /// Runs a command that had this encoding, and returns the encoded reply.
-    fn execute(
+    pub(crate) fn execute(
         &mut self,
         context: &mut Context<'_>,
         encoding: Encoding,
@@ -630,8 +625,8 @@ impl<S: StateMachine> Replica<S> {
             }
         };
         self.replies = self.replies.plus(hash.then(place));
-        // No caller can receive it. Earlier versions store it nevertheless.
-        if reply.len() > RESULT_MAX && self.framework >= FrameworkVersion::V3 {
+        // No caller can receive it.
+        if reply.len() > RESULT_MAX && self.framework.replaces_large_replies() {
             return oversized_reply(reply.len(), RESULT_MAX);
         }
         reply
@@ -693,17 +688,6 @@ impl<S: StateMachine> Replica<S> {
 /// The position of a call in the log.
 fn place(context: &Context<'_>) -> ContentHash {
     ContentHash::of(context.slot.0 << 20 ^ u64::from(context.index))
-}
-
-/// Adds a value to a running hash.
-fn hash_after(hash: u64, value: &Value) -> u64 {
-    // A continuous backup of release 0.3.0 compares this hash with that of its converted values.
-    let value = &*convert_value(value, FrameworkVersion::V3);
-    let (content, stamp) = match value {
-        Value::Commands(batch) => (XxHash3_64::oneshot(&batch.bytes), batch.stamp.0),
-        Value::Noop | Value::Reconfigure(_) => (XxHash3_64::oneshot(&encode(value)), 0),
-    };
-    XxHash3_64::oneshot([hash, content, stamp].map(u64::to_le_bytes).as_flattened())
 }
 
 #[cfg(test)]

@@ -12,7 +12,7 @@ use twox_hash::XxHash3_64;
 
 use crate::base::ids::{SessionId, Time};
 use crate::base::payload;
-use crate::extension::migrated;
+use crate::legacy::migrated;
 use crate::service::rejection::Rejection;
 
 /// The open sessions. They are part of the replicated state.

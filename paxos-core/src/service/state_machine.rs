@@ -8,7 +8,7 @@ use thiserror::Error;
 
 use crate::base::ids::{SessionId, Time};
 use crate::encoding::{Encoding, compact, marks, self_describing};
-use crate::extension::migrated::StoredPart;
+use crate::legacy::migrated::StoredPart;
 use crate::service::access::{Access, AccessContext};
 pub use crate::service::context::Context;
 use crate::service::default_methods;

@@ -211,8 +211,7 @@ fn items_in<'a>(source: &'a str, start: &str) -> BTreeSet<&'a str> {
 #[test]
 fn every_item_of_the_trait_is_compared() {
     let source = include_str!("../../src/service/state_machine.rs");
-    let mut items = items_in(source, "\npub trait StateMachine");
-    assert!(items.remove("with_newest"), "it is never forwarded");
+    let items = items_in(source, "\npub trait StateMachine");
     assert_eq!(items_in(include_str!("forwarding.rs"), "\nimpl StateMachine for Complete"), items);
     assert_eq!(results::<Complete>().into_keys().collect::<BTreeSet<_>>(), items);
 }
@@ -220,15 +219,6 @@ fn every_item_of_the_trait_is_compared() {
 #[test]
 fn a_wrapper_behaves_as_the_bare_service_in_every_item() {
     assert_eq!(results::<Forwarding>(), results::<Complete>());
-}
-
-#[test]
-fn a_node_runs_the_wrapper_and_not_the_inner_service() {
-    wrapper!(Newer {
-        forward_state_machine!(self.0: Complete, except VERSION);
-        const VERSION: u32 = 8;
-    });
-    assert_eq!(paxos_core::newest_version::<Newer>(), 8);
 }
 
 #[test]

@@ -211,27 +211,3 @@ fn chunks_follow_the_window_of_a_far_link() {
         assert!(matches!(read[..], [Effect::ReadChunk { bytes, .. }] if bytes == chunk << 10));
     }
 }
-
-#[test]
-fn a_far_peer_of_the_old_release_gets_the_usual_chunks_and_fills() {
-    let mut link = link(100);
-    link.window_bytes = 1 << 20;
-    link.has_old_peer = true;
-
-    let mut sync = Driver::new(SnapshotSync::new(ME, SnapshotSyncOptions::default()), link);
-    let snapshots = vec![Manifest { end: Slot(9), bytes: 1 << 30, crc32c: 0 }];
-    sync.receive(1, Message::Local(LocalMessage::SnapshotsStored { snapshots }));
-    let fetch = SnapshotMessage::FetchChunk { end: Slot(9), offset: 0 };
-    let read = sync.receive(2, Message::Snapshot(fetch));
-    assert!(matches!(read[..], [Effect::ReadChunk { bytes, .. }] if bytes == 512 << 10));
-
-    let mut learner = Driver::new(Learner::new(ME, genesis()), link);
-    let fill = |count| {
-        let chosen = vec![(LEADER, Value::Noop); count];
-        let (first, end) = (Slot(1), Slot(2001));
-        Message::Learner(LearnerMessage::Fill { first, chosen, end, snapshot: None })
-    };
-    learner.receive(2, fill(2000));
-    let answer = learner.receive(3, Message::Learner(LearnerMessage::Fetch { first: Slot(1) }));
-    assert!(matches!(&answer[..], [Effect::Send(sent)] if sent.message == fill(512)));
-}

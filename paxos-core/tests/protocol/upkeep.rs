@@ -116,7 +116,7 @@ fn the_gateway_learns_of_a_leadership_after_its_announcement() {
 #[test]
 fn from_the_second_version_on_the_proposer_expects_dates_before_its_first_campaign() {
     let expects = |it: &_| matches!(it, UpkeepEffect::Roles(ExtendedInput::AnnouncesDates));
-    for version in FrameworkVersion::supported() {
+    for version in FrameworkVersion::readable() {
         let mut node = Leader::start(3, version);
         let effects = node.handle(UpkeepInput::Timeout);
         assert_eq!(effects.iter().any(expects), version >= FrameworkVersion::V2, "{effects:?}");
@@ -307,7 +307,7 @@ fn a_leader_with_far_peers_extends_the_lease() {
 
 #[test]
 fn settings_can_change_from_the_second_version_on() {
-    for version in FrameworkVersion::supported() {
+    for version in FrameworkVersion::readable() {
         let mut status = UpkeepStatus::new(ME, version, Duration::ZERO);
         status.leader = Some(BALLOT);
         let result = status.propose_setting(&ExtendedEntry::Lease(LeaseChange::Follow), false);

@@ -15,7 +15,6 @@ use super::wire::Wire;
 use super::{Client, unexpected};
 use crate::wire::backup::{BackupProgress, LogPageRequest};
 use crate::wire::extension::{ExtendedCall, ExtendedResponse};
-use crate::wire::protocol::Refused;
 
 /// No value has this many bytes.
 const VALUE_MAX: usize = 16 * COMMAND_MAX;
@@ -70,7 +69,7 @@ impl LogConnection {
     /// chosen. It does not wait for new values. `None` if the node no longer has `first`.
     ///
     /// # Errors
-    /// See [`ClientError`]. Witnesses and nodes before release 0.3.0 do not support the call.
+    /// See [`ClientError`]. Witnesses do not support the call.
     pub async fn read(
         &self,
         first: Slot,
@@ -118,7 +117,6 @@ pub async fn compare_history(
     let call = ExtendedCall::CompareHistory(log.clone());
     match ask_extended_over(&node.wire, call, Instant::now() + timeout).await? {
         ExtendedResponse::History(descent) => Ok(descent),
-        ExtendedResponse::Refused(Refused::Unsupported) => Ok(Some(Descent::Unknown)),
         ExtendedResponse::Refused(refused) => Err(refused.into()),
         _ => Err(unexpected()),
     }
@@ -132,8 +130,6 @@ pub async fn forget_backups(client: &Client, node: NodeId) -> Result<Vec<u64>, C
     let wire = client.dial(node, client.deadline()).await?;
     match ask_extended_over(&wire, ExtendedCall::ForgetBackups, client.deadline()).await? {
         ExtendedResponse::Forgotten(backups) => Ok(backups),
-        // Earlier releases forget them by themselves.
-        ExtendedResponse::Refused(Refused::Unsupported) => Ok(Vec::new()),
         ExtendedResponse::Refused(refused) => Err(refused.into()),
         _ => Err(unexpected()),
     }

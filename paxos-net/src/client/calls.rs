@@ -13,7 +13,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use paxos_core::encoding::marks;
 use paxos_core::service::batch::COMMAND_MAX;
-use paxos_core::{FrameworkVersion, NodeId, Operation, Outcome, SessionId, Slot};
+use paxos_core::{NodeId, Operation, Outcome, SessionId, Slot};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
@@ -390,8 +390,6 @@ impl Client {
             return Err(NoResponse::NotSent("the node sends no packets".to_owned()));
         }
         let allowed = attempt_time(call, left, self.round_trip());
-        let has_guard = wire.welcome().version >= FrameworkVersion::V3.protocol();
-        let call = if has_guard { call } else { &call.clone().without_force() };
         wire.send(call, node_timeout(allowed, wire.round_trip()), can_move)
     }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use paxos_core::{FrameworkVersion, LinkMeasurement, Manifest, Membership, NodeId, Outcome, Slot};
+use paxos_core::{LinkMeasurement, Manifest, Membership, NodeId, Outcome, Slot};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -15,9 +15,7 @@ use super::error::ClientError;
 use super::health::{AnswersByNode, ClusterHealth, NodeAnswers, newest_members};
 use super::wire::Wire;
 use super::{Client, rejected, unexpected};
-use crate::wire::extension::{
-    ExtendedCall, ExtendedResponse, HeartbeatPage, NodeDetails, Versions,
-};
+use crate::wire::extension::{ExtendedCall, ExtendedResponse, HeartbeatPage, NodeDetails};
 use crate::wire::protocol::{Call, ChangeRecord, MembersReport, NodeReport, Response};
 
 /// [`Client::members`] waits at least this long for further answers after the first one.
@@ -266,7 +264,7 @@ impl Client {
     /// call starts the recording.
     ///
     /// # Errors
-    /// See [`ClientError`]. A node of release 056cc99 refuses the call as unsupported.
+    /// See [`ClientError`].
     pub async fn heartbeats(&self, node: NodeId, first: u64) -> Result<HeartbeatPage, ClientError> {
         let deadline = self.deadline();
         let wire = self.dial(node, deadline).await?;
@@ -352,10 +350,6 @@ pub(super) async fn details_over(
 ) -> Result<NodeDetails, ClientError> {
     match ask_extended_over(wire, ExtendedCall::Details, deadline).await? {
         ExtendedResponse::Details(details) => Ok(details),
-        _ if wire.welcome().version == FrameworkVersion::V1.protocol() => {
-            let report = node_report(ask_over(wire, Call::Status, deadline).await?)?;
-            Ok(NodeDetails::new(Versions::of_v1(report.service_version)))
-        }
         ExtendedResponse::Refused(refused) => Err(refused.into()),
         _ => Err(unexpected()),
     }

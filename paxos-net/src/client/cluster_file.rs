@@ -35,7 +35,7 @@ struct ClientKeys {
     #[serde(default)]
     node: Vec<NodeKeys>,
     codec: Option<Codec>,
-    /// Release 24bdc03 has the codec here.
+    /// A file of data format 2 has the codec here.
     net: Option<NetKeys>,
 }
 

@@ -228,7 +228,7 @@ fn role(report: &NodeReport) -> &'static str {
     match report.role {
         _ if !stores_state(report) => "witness",
         Some(MemberRole::Voter) => "voter",
-        // In a membership of release 24bdc03, a read replica is a learner without a proposer.
+        // In a migrated membership, a read replica is a learner without a proposer.
         Some(MemberRole::Learner) if report.hosts.contains(&RoleKind::Proposer) => "learner",
         Some(_) => "read-replica",
         None => "none",

@@ -46,7 +46,6 @@ enum NodeState {
     Removed,
     /// Its port is closed.
     Down,
-    /// A node of an earlier release reports only some of these.
     Running {
         uptime: Option<Duration>,
         since_hold: Option<Duration>,

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use paxos_core::{FrameworkVersion, KeyLimits, KeyLimitsChange, KeyUsage, Membership};
+use paxos_core::{KeyLimits, KeyLimitsChange, KeyUsage, Membership};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::Client;
@@ -16,9 +16,9 @@ impl Client {
     /// much of them was used up to a second ago.
     ///
     /// # Errors
-    /// [`ClientError::Configuration`] if the cluster has not switched to this release.
+    /// See [`ClientError`].
     pub async fn key_usage(&self) -> Result<KeyUsage, ClientError> {
-        self.call_setting::<KeyLimitsChange>(None).await?.ok_or_else(not_switched)
+        self.call_setting::<KeyLimitsChange>(None).await
     }
 
     /// Changes the limits on idempotency keys. Returns once the leader has applied the change.
@@ -27,7 +27,7 @@ impl Client {
     /// # Errors
     /// As for [`Client::fix_lease`].
     pub async fn limit_keys(&self, change: KeyLimitsChange) -> Result<KeyUsage, ClientError> {
-        self.call_setting(Some(change)).await?.ok_or_else(not_switched)
+        self.call_setting(Some(change)).await
     }
 
     /// The deadline for another attempt of a command with a key, which may have run since
@@ -55,7 +55,7 @@ impl Client {
         loop {
             match self.key_usage().await {
                 Ok(usage) => return Some(usage.limits.lifetime),
-                // The cluster has no such setting yet, or this client can call only a witness.
+                // This client can call only a witness.
                 Err(ClientError::Configuration(_)) => return Some(KeyLimits::default().lifetime),
                 Err(error) if error.may_be_temporary() => sleep(RETRY_DELAY_MAX).await,
                 Err(_) => return None,
@@ -66,33 +66,21 @@ impl Client {
 
 impl ReplicatedSetting for KeyLimitsChange {
     const NAME: &'static str = "the table of idempotency keys";
-    /// `None` before the switch.
-    type Status = Option<KeyUsage>;
+    type Status = KeyUsage;
 
     fn call(self) -> ExtendedCall {
         ExtendedCall::ChangeKeyLimits(self)
     }
 
-    fn status(_: &Membership, details: NodeDetails) -> Option<Option<KeyUsage>> {
-        if details.versions.cluster_framework < FrameworkVersion::V2 {
-            return Some(None);
-        }
-        Some(Some(*details.keys?))
+    fn status(_: &Membership, details: NodeDetails) -> Option<KeyUsage> {
+        Some(*details.keys?)
     }
 
-    fn is_applied(self, status: &Option<KeyUsage>) -> bool {
-        status.as_ref().is_some_and(|usage| usage.limits.changed(self) == usage.limits)
+    fn is_applied(self, usage: &KeyUsage) -> bool {
+        usage.limits.changed(self) == usage.limits
     }
 
     fn why_invalid(self) -> String {
         "choose a lifetime from 10s to 30 days, and a size from 64KiB to 2GiB".to_owned()
     }
-}
-
-fn not_switched() -> ClientError {
-    ClientError::Configuration(
-        "until the cluster has switched to this release, it keeps up to 1,000,000 idempotency keys \
-         for an hour, and does not report their number"
-            .to_owned(),
-    )
 }

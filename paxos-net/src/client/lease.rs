@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use paxos_core::{FrameworkVersion, LeaseChange, Membership, format_duration};
+use paxos_core::{LeaseChange, Membership, format_duration};
 
 use super::Client;
 use super::error::ClientError;
@@ -19,8 +19,6 @@ pub struct LeaseStatus {
     pub initial: Duration,
     /// Whether [`Client::fix_lease`] has set the length.
     pub is_fixed: bool,
-    /// Whether the cluster has switched to a release in which the length can change.
-    pub can_change: bool,
 }
 
 impl Client {
@@ -62,11 +60,9 @@ impl ReplicatedSetting for LeaseChange {
     }
 
     fn status(membership: &Membership, details: NodeDetails) -> Option<LeaseStatus> {
+        let network = details.network?;
         let initial = membership.lease;
-        let can_change = details.versions.cluster_framework >= FrameworkVersion::V2;
-        let unchanged = LeaseStatus { length: initial, initial, is_fixed: false, can_change };
-        let Some(network) = details.network else { return Some(unchanged) };
-        Some(LeaseStatus { length: network.lease?, is_fixed: network.has_fixed_lease, ..unchanged })
+        Some(LeaseStatus { length: network.lease?, initial, is_fixed: network.has_fixed_lease })
     }
 
     fn is_applied(self, status: &LeaseStatus) -> bool {

@@ -44,14 +44,7 @@ impl Overview {
     ) -> Self {
         let status = &observation.status;
         let rate = status.leader.and_then(|leader| details.get(&leader)?.commands);
-        // A node of release 056cc99 reports no detector, so that of another node counts.
-        let network = |node: &NodeStatus| {
-            details
-                .get(&node.node)
-                .into_iter()
-                .chain(details.values())
-                .find_map(|details| details.network.as_ref())
-        };
+        let network = |node: &NodeStatus| details.get(&node.node)?.network.as_ref();
         let suspects = status.nodes.iter().map(|node| {
             let level = network(node).map_or(1000, |network| suspected_from(network));
             let suspected = node.suspicion.iter().filter(|(_, suspicion)| **suspicion >= level);
@@ -127,7 +120,7 @@ mod tests {
             ..NodeDetails::new(Versions::of_this_program(1))
         };
         let observation = Observation { status, ..Observation::default() };
-        Overview::new(observation, &[(2, &details)].into(), Vec::new())
+        Overview::new(observation, &[(1, &details), (2, &details)].into(), Vec::new())
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use paxos_core::{FrameworkVersion, Membership, Slot};
+use paxos_core::{Membership, Slot};
 use tokio::time::{Instant, sleep};
 
 use super::Client;
@@ -109,8 +109,7 @@ impl<C: ReplicatedSetting> SettingCall<'_, C> {
     ) -> Result<(), ClientError> {
         match ask_extended_over(wire, change.call(), deadline).await {
             Ok(ExtendedResponse::Refused(Refused::Unsupported)) => {
-                let versions = details_over(wire, deadline).await?.versions;
-                Err(unsupported(change, versions.cluster_framework))
+                Err(ClientError::Configuration(change.why_invalid()))
             }
             Ok(ExtendedResponse::Refused(refused)) => Err(refused.into()),
             answer => {
@@ -147,16 +146,4 @@ async fn status_at<C: ReplicatedSetting>(
     }
     let is_current = details.network.as_ref().is_none_or(|network| network.lease_next >= next);
     Ok(if is_current { C::status(&membership, details) } else { None })
-}
-
-fn unsupported<C: ReplicatedSetting>(change: C, cluster: FrameworkVersion) -> ClientError {
-    ClientError::Configuration(if cluster >= FrameworkVersion::V2 {
-        change.why_invalid()
-    } else {
-        format!(
-            "{} cannot change until the cluster has switched to this release: upgrade all nodes, \
-             and remove `hold_upgrade` from their settings",
-            C::NAME
-        )
-    })
 }

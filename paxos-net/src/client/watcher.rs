@@ -71,8 +71,7 @@ impl Client {
         Watcher { client, topics, after, fetched: VecDeque::new(), end: after }
     }
 
-    /// Asks one node whether the service allows this watch, without waiting for an event. A node of
-    /// release 0.2.0 or earlier has no rule, and does wait, up to the timeout.
+    /// Asks one node whether the service allows this watch, without waiting for an event.
     ///
     /// # Errors
     /// [`ClientError::Denied`] only if a state with all acknowledged commands denies it.

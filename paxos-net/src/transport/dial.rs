@@ -12,6 +12,7 @@ use thiserror::Error;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout_at};
 
+use crate::legacy;
 use crate::pki::identity::server_name;
 use crate::transport::addresses;
 use crate::transport::network::Sockets;
@@ -79,9 +80,7 @@ pub enum DialError {
     #[error(transparent)]
     Refused(PeerRefusal),
     /// The node has a protocol that this program does not support.
-    #[error(
-        "the node is too old (protocol {0}): stop all nodes of release 24bdc03 and run `migrate`"
-    )]
+    #[error("{}", legacy::node_is_too_old(*.0))]
     OldNode(u32),
     /// Small packets reach the node, but those of QUIC do not.
     #[error(
@@ -97,7 +96,9 @@ impl DialError {
     pub(crate) fn refusal(&self) -> Option<String> {
         match self {
             DialError::Refused(PeerRefusal::NotReady) => None,
-            DialError::Refused(_) | DialError::Certificate(_) => Some(self.to_string()),
+            DialError::Refused(_) | DialError::Certificate(_) | DialError::OldNode(_) => {
+                Some(self.to_string())
+            }
             _ => None,
         }
     }

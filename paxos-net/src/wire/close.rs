@@ -37,12 +37,10 @@ impl Close {
         code: Close::ROLE.code,
         text: "the certificate of a monitor can only read /metrics over HTTPS",
     };
-    /// Clients of release 24bdc03 give up and print the text only for the codes of certificate
-    /// errors. After any other code they retry, and then report a missing quorum.
-    pub(crate) const TOO_OLD: Close = Close {
-        code: Close::ROLE.code,
-        text: "this client is too old for the cluster: upgrade it; its certificate is valid",
-    };
+    /// Old programs give up and print the text only for the codes of certificate errors. After any
+    /// other code they retry, and then report a missing quorum.
+    pub(crate) const TOO_OLD: Close =
+        Close { code: Close::ROLE.code, text: "its program is too old" };
     pub(crate) const NO_IDENTITY: Close =
         Close { code: 259, text: "the certificate contains no identity" };
     pub(crate) const TOO_MANY: Close = Close {
@@ -70,6 +68,11 @@ impl Close {
     /// Closes the connection. Data in transit is lost.
     pub(crate) fn apply(self, connection: &Connection) {
         connection.close(self.code(), self.reason());
+    }
+
+    /// Closes the connection with this code and another text. Later calls change neither.
+    pub(crate) fn apply_with(self, connection: &Connection, text: &str) {
+        connection.close(self.code(), text.as_bytes());
     }
 
     pub(crate) fn reason(self) -> &'static [u8] {

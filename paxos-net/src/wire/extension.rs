@@ -312,17 +312,9 @@ pub struct Versions {
 impl Versions {
     /// The versions of this program in a new cluster, with this version of its service.
     pub fn of_this_program(service: u32) -> Self {
-        Self::of_release(env!("CARGO_PKG_VERSION"), FrameworkVersion::LATEST, service)
-    }
-
-    /// The versions of release 056cc99, which cannot report them.
-    pub(crate) fn of_v1(service: u32) -> Self {
-        Self::of_release("0.1.0", FrameworkVersion::V1, service)
-    }
-
-    fn of_release(program: &str, framework: FrameworkVersion, service: u32) -> Self {
+        let framework = FrameworkVersion::LATEST;
         Versions {
-            program: program.to_owned(),
+            program: env!("CARGO_PKG_VERSION").to_owned(),
             protocol: framework.protocol(),
             data_format: framework.data_format(),
             service,

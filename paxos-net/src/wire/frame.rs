@@ -37,7 +37,7 @@ pub const PEER_FRAME_MAX: usize = 8 << 20;
 /// The maximum size of a frame between a client and a node, in bytes, unless it has a large result.
 pub const CLIENT_FRAME_MAX: usize = base64(COMMAND_MAX) + ENVELOPE;
 
-/// The maximum size of a frame with a reply, an answer or an event, from release 0.3.0 on. JSON
+/// The maximum size of a frame with a reply, an answer or an event. JSON
 /// takes up to 6 bytes for each byte of a topic.
 pub(crate) const RESULT_FRAME_MAX: usize = base64(RESULT_MAX) + 6 * TOPIC_MAX + ENVELOPE;
 

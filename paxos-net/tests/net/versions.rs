@@ -5,8 +5,7 @@ use std::sync::Arc;
 use paxos_core::encoding::marks;
 use paxos_core::service::limits::{RESULT_MAX, oversized_reply};
 use paxos_core::{
-    Event, ExtendedMessage, FrameworkVersion, NodeId, Outcome, Page, Position, Rejection, Slot,
-    Synced, VersionEnvelope,
+    Event, FrameworkVersion, NodeId, Outcome, Page, Position, Slot, Synced, VersionEnvelope,
 };
 use paxos_net::protocol::{
     Call, ClientHello, ClientRequest, ClientResponse, ClientWelcome, Hello, HelloAnswer,
@@ -83,8 +82,8 @@ async fn accept_link(peer: &quinn::Endpoint, version: u32) -> Connection {
 }
 
 #[tokio::test]
-async fn peers_from_protocol_13_on_are_accepted() {
-    for version in [12, 13, 14, VERSION, VERSION + 1] {
+async fn a_peer_is_accepted_or_learns_its_release_and_the_remedy() {
+    for version in [15, VERSION, VERSION + 1] {
         let hello = Hello {
             cluster: CLUSTER,
             genesis: 7,
@@ -96,62 +95,48 @@ async fn peers_from_protocol_13_on_are_accepted() {
             version,
         };
         let mut peer = Program::connect(Protocol::Peer, Codec::Binary, hello).await;
-        peer.send.finish().unwrap();
-        let answer = peer.read().await;
-        assert_eq!(matches!(answer, HelloAnswer::Welcome { .. }), version >= 13, "{answer:?}");
-    }
-}
-
-#[tokio::test]
-async fn a_client_gets_the_lower_version_or_is_told_that_it_is_too_old() {
-    for (version, common) in [(13, 13), (VERSION + 1, VERSION)] {
-        let welcome: ClientWelcome = Program::client(Codec::Binary, version).await.read().await;
-        assert_eq!(welcome.version, common);
-    }
-    let old = Program::client(Codec::Binary, 2).await;
-    let reason = old.connection.closed().await.to_string();
-    assert!(reason.contains("too old") && reason.contains("258"), "{reason}");
-}
-
-#[tokio::test]
-async fn a_client_of_protocol_13_receives_only_rejections_that_it_knows() {
-    let unreadable = Rejection::Unreadable("it is too deep".to_owned());
-    let responses = |rejection: &Rejection| {
-        [
-            Response::Refused(Refused::Rejected(rejection.clone())),
-            Response::Done(Outcome::Rejected(rejection.clone())),
-        ]
-    };
-    for (version, known) in [(13, &Rejection::NotACommand), (VERSION, &unreadable)] {
-        let mut client = Program::client(Codec::Binary, version).await;
-        client.read::<ClientWelcome>().await;
-        for (sent, expected) in responses(&unreadable).into_iter().zip(responses(known)) {
-            assert_eq!(client.receives(sent).await, expected, "protocol {version}");
+        peer.send.finish().ok();
+        if version >= VERSION {
+            assert!(matches!(peer.read().await, HelloAnswer::Welcome { .. }));
+        } else {
+            let reason = peer.connection.closed().await.to_string();
+            assert!(reason.contains("release 0.3.0") && reason.contains("stop all"), "{reason}");
         }
     }
 }
 
 #[tokio::test]
-async fn a_client_of_protocol_13_receives_a_replayed_reply_without_its_mark() {
+async fn a_link_reports_the_release_of_a_peer_that_is_too_old() {
+    let world = World::new();
+    let peer = raw::listen(&world.leaf(&Identity::peer(CLUSTER, NodeId(2))), "paxos-peer/1");
+    let node = world.endpoint(&Stub::new(1));
+    let links = node.links();
+    links.add_address(NodeId(2), AddressSource::Membership, peer.local_addr().unwrap().to_string());
+    let _connection = accept_link(&peer, 15).await;
+    until("the link gives up", || links.refusals().contains_key(&NodeId(2))).await;
+    assert!(links.refusals()[&NodeId(2)].contains("release 0.3.0"));
+    assert!(!links.report()[&NodeId(2)].up);
+}
+
+#[tokio::test]
+async fn a_client_gets_the_lower_version_or_learns_its_release_and_the_remedy() {
+    let welcome: ClientWelcome = Program::client(Codec::Binary, VERSION + 1).await.read().await;
+    assert_eq!(welcome.version, VERSION);
+    for (version, release) in [(2, "24bdc03"), (13, "0.1.0"), (14, "0.2.0"), (15, "0.3.0")] {
+        let old = Program::client(Codec::Binary, version).await;
+        let reason = old.connection.closed().await.to_string();
+        assert!(reason.contains(&format!("upgrade it from release {release}")), "{reason}");
+        assert!(reason.contains("258"), "{reason}");
+    }
+}
+
+#[tokio::test]
+async fn a_client_receives_a_replayed_reply_without_its_mark() {
     for codec in [Codec::Binary, Codec::Json] {
-        let mut client = Program::client(codec, 13).await;
+        let mut client = Program::client(codec, VERSION).await;
         client.read::<ClientWelcome>().await;
         let marked = Response::Done(Outcome::Replied(marks::replayed(b"reply")));
         assert_eq!(client.receives(marked).await, Response::Done(Outcome::Replied("reply".into())));
-    }
-}
-
-#[tokio::test]
-async fn a_client_that_knows_no_refusals_receives_a_drop_as_a_certain_rejection() {
-    assert!(!Rejection::InvalidKey.may_have_run());
-    let rejected = Response::Done(Outcome::Rejected(Rejection::InvalidKey));
-    let dropped = replied(marks::dropped());
-    for (version, expected) in [(13, &rejected), (14, &rejected), (15, &dropped)] {
-        for codec in [Codec::Binary, Codec::Json] {
-            let mut client = Program::client(codec, version).await;
-            client.read::<ClientWelcome>().await;
-            assert_eq!(client.receives(dropped.clone()).await, *expected, "protocol {version}");
-        }
     }
 }
 
@@ -166,33 +151,16 @@ fn page(content: Vec<u8>) -> Response {
 }
 
 #[tokio::test]
-async fn a_client_receives_results_up_to_the_limit_of_its_release() {
-    let lagged = Response::Watched(Page::Lagged { next: Slot(6) });
-    let (fits, large, largest) = (vec![0; 1_200_000], vec![0; 2 << 20], vec![0; RESULT_MAX]);
-    let oversized = || page(oversized_reply(RESULT_MAX + 1, RESULT_MAX));
-    let event = |index, bytes: Vec<u8>| Event {
-        position: Position { slot: Slot(5), index },
-        topic: "a".to_owned(),
-        bytes: bytes.into(),
-    };
-    let events = vec![event(1, vec![7]), event(2, oversized_reply(2, 1)), event(3, vec![8])];
-    let mixed = Response::Watched(Page::Events { events, end: Position::start_of(Slot(9)) });
+async fn a_client_receives_results_up_to_the_limit() {
+    let (large, largest) = (page(vec![0; 2 << 20]), vec![0; RESULT_MAX]);
+    let oversized = page(oversized_reply(RESULT_MAX + 1, RESULT_MAX));
     let cases = [
-        (13, replied(large.clone()), replied("")),
-        (13, page(marks::failure("too large")), page(Vec::new())),
-        (14, replied(fits.clone()), replied(fits.clone())),
-        (14, page(fits.clone()), page(fits)),
-        (14, replied(large.clone()), replied(oversized_reply(2 << 20, 1 << 20))),
-        (13, oversized(), lagged.clone()),
-        (14, oversized(), lagged.clone()),
-        (14, mixed, page(vec![7])),
-        (VERSION, oversized(), oversized()),
-        (14, page(large.clone()), lagged),
-        (VERSION, page(large.clone()), page(large)),
-        (VERSION, replied(marks::replayed(&largest)), replied(largest)),
+        (oversized.clone(), oversized),
+        (large.clone(), large),
+        (replied(marks::replayed(&largest)), replied(largest)),
     ];
-    for (case, (version, sent, expected)) in cases.into_iter().enumerate() {
-        let mut client = Program::client(Codec::Binary, version).await;
+    for (case, (sent, expected)) in cases.into_iter().enumerate() {
+        let mut client = Program::client(Codec::Binary, VERSION).await;
         client.read::<ClientWelcome>().await;
         assert!(client.receives(sent).await == expected, "case {case}");
     }
@@ -254,29 +222,6 @@ async fn a_small_relayed_response_overtakes_a_large_one_with_either_codec() {
 }
 
 #[tokio::test]
-async fn a_peer_of_protocol_14_receives_results_only_within_its_limit_and_on_its_lane() {
-    const RELAY_LANE: [u8; 1] = [2];
-    let world = World::new();
-    let peer = raw::listen(&world.leaf(&Identity::peer(CLUSTER, NodeId(2))), "paxos-peer/1");
-    let node = world.endpoint(&Stub::new(1));
-    let link = node.link(NodeId(2), peer.local_addr().unwrap().to_string());
-    let connection = accept_link(&peer, 14).await;
-    until("the link is up", || link.report().up).await;
-    let mut lanes = Vec::new();
-    let mut lane = [0];
-    while lane != RELAY_LANE {
-        lanes.insert(0, connection.accept_uni().await.unwrap());
-        lanes[0].read_exact(&mut lane).await.unwrap();
-    }
-    let failure = oversized_reply(7_000_000, 6_225_920);
-    for (size, expected) in [(7_000_000, failure), (2 << 20, vec![0; 2 << 20])] {
-        assert!(link.relay(&relay_of(1, replied(vec![0; size]))));
-        let frame = raw::read(&mut lanes[0]).await;
-        assert!(Codec::Binary.decode(&frame) == Ok(relay_of(1, replied(expected))));
-    }
-}
-
-#[tokio::test]
 async fn an_unknown_call_is_unsupported_and_the_connection_continues() {
     let json = br#"{"id":7,"timeout_ms":0,"call":{"Future":{"argument":1}}}"#;
     for (codec, unknown) in [(Codec::Binary, &[7, 0, 99, 1][..]), (Codec::Json, json)] {
@@ -326,22 +271,6 @@ async fn a_refusal_is_reported_until_the_peer_accepts() {
     *two.verdict.lock() = None;
     until("the link is up", || links.report()[&NodeId(2)].up).await;
     assert!(links.refusals().is_empty());
-}
-
-#[tokio::test]
-async fn a_link_sends_extended_messages_only_to_a_peer_that_supports_them() {
-    for (version, sent) in [(13, 0), (VERSION, 1)] {
-        let world = World::new();
-        let peer = raw::listen(&world.leaf(&Identity::peer(CLUSTER, NodeId(2))), "paxos-peer/1");
-        let node = world.endpoint(&Stub::new(1));
-        let link = node.link(NodeId(2), peer.local_addr().unwrap().to_string());
-
-        let _connection = accept_link(&peer, version).await;
-        until("the link is up", || link.report().up).await;
-
-        link.send_extended(&ExtendedMessage::AskVersions { round: (1, 1) });
-        assert_eq!(link.report().sent, sent, "protocol {version}");
-    }
 }
 
 #[tokio::test]

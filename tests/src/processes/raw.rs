@@ -3,12 +3,11 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use paxos_core::{ClusterId, FrameworkVersion, NodeId, Slot, Value, VersionEnvelope};
+use paxos_core::{ClusterId, FrameworkVersion, NodeId, VersionEnvelope};
 use paxos_net::codec::Codec;
 use paxos_net::frame::{CLIENT_FRAME_MAX, FrameDecoder, append};
 use paxos_net::identity::server_name;
 use paxos_net::protocol::{ClientHello, ClientRequest, ClientResponse, ClientWelcome, VERSION};
-use paxos_net::wire::LogPageRequest;
 use paxos_net::{ExtendedCall, ExtendedResponse};
 use quinn::crypto::rustls::QuicClientConfig;
 use quinn::{ClientConfig, Connection, ConnectionError, Endpoint, RecvStream, SendStream};
@@ -139,21 +138,6 @@ impl RawClient {
     pub async fn call_extended(&mut self, call: &ExtendedCall) -> ExtendedResponse {
         let json: String = self.exchange_extended(call).await;
         serde_json::from_str(&json).expect("nodes send valid answers")
-    }
-
-    /// The values in one page of the log, from a slot that the node has.
-    pub async fn read_log(&mut self, first: Slot) -> Vec<Value> {
-        let mut request = LogPageRequest::default();
-        request.first = first;
-        let call = ExtendedCall::ReadLog(request);
-        let (page, _end): (Vec<u8>, Slot) = self.exchange_extended(&call).await;
-        let mut values = Vec::new();
-        let mut rest = page.as_slice();
-        while let Ok((value, later)) = postcard::take_from_bytes(rest) {
-            values.push(value);
-            rest = later;
-        }
-        values
     }
 
     async fn exchange_extended<T: DeserializeOwned>(&mut self, call: &ExtendedCall) -> T {

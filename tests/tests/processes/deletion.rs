@@ -5,6 +5,7 @@ use std::fs;
 use chat::{ChatCommand, ChatService, Line};
 use paxos_actors::log::{self, Directory};
 use paxos_actors::{NodeConfig, NodeId};
+use paxos_core::FrameworkVersion;
 use paxos_net::Client;
 use paxos_tests::processes::{Cluster, Process, until};
 use serde_json::json;
@@ -60,7 +61,8 @@ fn chat_of_version_2() -> Cluster {
         identity.genesis.service_version = 2;
         let data = config.folder.join("data");
         fs::remove_dir_all(&data).unwrap();
-        log::format(&mut Directory::create(data).unwrap(), &identity).unwrap();
+        log::format(&mut Directory::create(data).unwrap(), &identity, FrameworkVersion::LATEST)
+            .unwrap();
     }
     fs::write(cluster.node_folder(1).join("settings.toml"), "hold_upgrade = true").unwrap();
     cluster.start_all();

@@ -1,10 +1,4 @@
 //! The answers of the lock service describe the present: its times, and its answers to repeats.
-
-use std::fs;
-
-use paxos_actors::NodeConfig;
-use paxos_actors::log::{self, Directory};
-use paxos_core::NodeId;
 use paxos_tests::processes::locks::LOCK;
 use paxos_tests::processes::{Cluster, until};
 use serde_json::{Value, json};
@@ -38,30 +32,7 @@ fn left_ms(lock: &Value) -> u64 {
 
 #[test]
 fn a_repeat_gets_the_present_state_and_is_marked() {
-    assert_repeats_are_current(Cluster::with_http(LOCK, &["init"]), true);
-}
-
-#[test]
-fn a_repeat_gets_the_present_state_before_the_cluster_marks_it() {
-    let cluster = Cluster::with_http(LOCK, &["init"]);
-    hold_before_switch(&cluster);
-    assert_repeats_are_current(cluster, false);
-}
-
-/// Keeps a new cluster at the first version of the framework.
-pub fn hold_before_switch(cluster: &Cluster) {
-    for node in 1..=3 {
-        // Unlike `init`, `log::format` writes the data format of release 056cc99.
-        let config = NodeConfig::load(&cluster.file(), NodeId(node), None).unwrap();
-        let identity = config.inspect().unwrap().identity().clone();
-        let data = config.folder.join("data");
-        fs::remove_dir_all(&data).unwrap();
-        log::format(&mut Directory::create(data).unwrap(), &identity).unwrap();
-        fs::write(config.folder.join("settings.toml"), "hold_upgrade = true").unwrap();
-    }
-}
-
-fn assert_repeats_are_current(mut cluster: Cluster, is_marked: bool) {
+    let mut cluster = Cluster::with_http(LOCK, &["init"]);
     cluster.start_all();
     let first = |request: &str, key: &str, body: &str| {
         let answer = send(cluster.http_address(1), request, key, body);
@@ -70,7 +41,7 @@ fn assert_repeats_are_current(mut cluster: Cluster, is_marked: bool) {
     };
     let repeat = |status: u16, request: &str, key: &str, body: &str| {
         let answer = send(cluster.http_address(2), request, key, body);
-        assert_eq!((answer.status, answer.is_replayed), (status, is_marked), "{answer:?}");
+        assert_eq!((answer.status, answer.is_replayed), (status, true), "{answer:?}");
         answer.body
     };
     let show = || get(cluster.http_address(3), "/v1/locks/job");

@@ -44,7 +44,6 @@ mod long_statements;
 mod lost_files;
 mod members;
 mod node_log;
-mod old_backups;
 mod old_disks;
 mod own_service;
 mod peer_hosts;

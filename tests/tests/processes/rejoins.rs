@@ -19,7 +19,6 @@ use paxos_tests::{repetitions, short_or_full};
 use rustix::process::Signal;
 
 use crate::http_client::{status_of, text_of};
-use crate::lock_answers::hold_before_switch;
 
 /// The number of clients that send commands while nodes lose their disks.
 const CLIENTS: u64 = 3;
@@ -381,13 +380,4 @@ fn a_node_with_a_damaged_database_rejoins() {
         let stored = cluster.run_as_admin(&[read[0], read[1], "--via", "3"]);
         assert!(stored.assert_ok().contains("NUMBER"), "{stored:?}");
     }
-}
-
-#[test]
-fn no_node_rejoins_while_its_cluster_can_return_to_an_earlier_release() {
-    let mut cluster = Cluster::init();
-    hold_before_switch(&cluster);
-    cluster.start_all();
-    wipe(&mut cluster, 3);
-    await_log(&cluster.serve(3, &["--rejoin"]), "has not switched to release 0.3.0");
 }

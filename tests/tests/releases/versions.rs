@@ -4,6 +4,7 @@ use std::fs;
 
 use paxos_actors::NodeConfig;
 use paxos_actors::log::{self, Directory, Snapshots};
+use paxos_core::FrameworkVersion;
 use paxos_core::{Configurations, Membership, NodeId, Replica, Slot, VersionEnvelope};
 use paxos_tests::processes::binary::APPS;
 use paxos_tests::processes::until;
@@ -36,7 +37,8 @@ fn status_and_doctor_show_versions_and_a_refused_node() {
     identity.genesis.alpha += 1;
     let data = config.folder.join("data");
     fs::remove_dir_all(&data).unwrap();
-    log::format(&mut Directory::create(data).unwrap(), &identity).unwrap();
+    log::format(&mut Directory::create(data).unwrap(), &identity, FrameworkVersion::LATEST)
+        .unwrap();
     cluster.restart();
 
     let line = format!("node 1: {VERSIONS}");
@@ -49,7 +51,7 @@ fn status_and_doctor_show_versions_and_a_refused_node() {
     until("the JSON shows the refusal", || {
         let status: Value = serde_json::from_str(&cluster.run("status -o json").stdout).unwrap();
         let node = &status["nodes"][1];
-        (node["versions"]["data_format"] == 8 && node["refused_by"]["1"].is_string()).then_some(())
+        (node["versions"]["data_format"] == 11 && node["refused_by"]["1"].is_string()).then_some(())
     });
     until("doctor shows versions", || cluster.run("doctor").stderr.contains(&line).then_some(()));
 }

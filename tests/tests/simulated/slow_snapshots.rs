@@ -88,13 +88,6 @@ fn a_read_replica_keeps_its_queries_from_the_leader() {
     assert!(longest_read(&setup, ReadLevel::Linearizable) > ENCODING_TIME - SHORT_WAIT);
 }
 
-#[test]
-fn reads_stay_local_while_a_release_without_rules_for_access_may_lead() {
-    let mut setup = Setup { upgrades: true, ..three_voters() };
-    setup.settings.hold_upgrade = true;
-    assert!(longest_read(&setup, ReadLevel::Linearizable) > ENCODING_TIME - SHORT_WAIT);
-}
-
 fn fault_plan() -> FaultPlan {
     use FaultKind::{Crash, LeadershipTransfer, Partition, Pause};
     let delay = Duration::from_millis(2);

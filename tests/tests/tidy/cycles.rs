@@ -99,7 +99,9 @@ fn between_parts(imports: &Imports) -> Imports {
     let part = |module: &String| module.split("::").nth(1).unwrap_or_default().to_owned();
     let mut parts = Imports::new();
     for (module, used) in imports {
-        let others = used.iter().map(part).filter(|used| *used != part(module));
+        // Each layer reads its old data through `legacy`, which needs the types of that layer.
+        let is_other = |used: &String| *used != part(module) && used != "legacy";
+        let others = used.iter().map(part).filter(is_other);
         parts.entry(part(module)).or_default().extend(others);
     }
     parts

@@ -7,6 +7,8 @@ use paxos_core::base::random::Random;
 use paxos_core::{Slot, Time};
 use paxos_testkit::Local;
 
+use paxos_core::FrameworkVersion;
+
 use super::*;
 use crate::limits::{DELETED_ROOMS_MAX, ROOMS_MAX};
 use crate::room::{RoomPage, Span};
@@ -78,7 +80,7 @@ fn without_tea(version: u32) -> ChatService {
     use_room(version, &mut chat, "tea", 3);
     (0..DELETED_ROOMS_MAX)
         .for_each(|number| _ = use_room(version, &mut chat, &number.to_string(), 4));
-    assert!(chat.0.rooms.len() == DELETED_ROOMS_MAX && !chat.0.rooms.contains_key("tea"));
+    assert!(chat.rooms.len() == DELETED_ROOMS_MAX && !chat.rooms.contains_key("tea"));
     chat
 }
 
@@ -111,7 +113,7 @@ fn no_order_of_deletions_lets_an_id_return() {
     for step in 0..3 * names {
         let version = if step < names + 300 { 2 } else { 3 };
         let room = if step < names { step as u64 } else { random.below(names as u64) };
-        let is_forgotten = !chat.0.rooms.contains_key(&room.to_string());
+        let is_forgotten = !chat.rooms.contains_key(&room.to_string());
         let ids = use_room(version, &mut chat, &room.to_string(), 1 + random.below(4));
         let highest = highest.entry(room).or_insert(0);
         if version == 3 && is_forgotten {
@@ -120,7 +122,7 @@ fn no_order_of_deletions_lets_an_id_return() {
         }
         *highest = ids.last.max(*highest);
     }
-    assert!(returned > 30 && chat.0.rooms.len() == DELETED_ROOMS_MAX, "{returned}");
+    assert!(returned > 30 && chat.rooms.len() == DELETED_ROOMS_MAX, "{returned}");
 }
 
 #[test]

@@ -1,13 +1,13 @@
 //! Private rooms: the access rule, and the commands that change their members.
 
 use paxos_actors::client::TopicFilter;
-use paxos_core::base::FrameworkVersion;
 use paxos_core::{Access, AccessContext, Context};
 
 use super::{
     ChatCommand, ChatError, ChatService, MessageIds, NO_MESSAGES, PRIVATE_ROOMS_MAX, Query,
     ROOMS_PER_CREATOR_MAX, TOPIC_PREFIX, check_name, private_topic_prefix,
 };
+use crate::legacy;
 use crate::member_lists::listed_room;
 use crate::members::{MEMBERS_MAX, MemberList, check_invited, is_identity};
 use crate::room::Room;
@@ -64,7 +64,7 @@ impl ChatService {
         member: String,
     ) -> Result<MessageIds, ChatError> {
         check_name(room)?;
-        let is_strict = context.framework_version() >= FrameworkVersion::V4;
+        let is_strict = legacy::checks_invited_names(context);
         if !is_identity(&member) || (is_strict && check_invited(&member).is_err()) {
             return Err(ChatError::AuthorName);
         }

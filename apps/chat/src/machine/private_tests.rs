@@ -208,7 +208,7 @@ fn random_changes_of_members_survive_snapshots() {
             random.pick([say(room), delete, invite(room, member), remove(room, member)]).unwrap()
         })
         .queries(|random, _| random.pick([Query::Rooms, history(&list_name("a"))]).unwrap())
-        .invariant(|chat| chat.0.members.values().all(|list| !list.identities.is_empty()))
+        .invariant(|chat| chat.members.values().all(|list| !list.identities.is_empty()))
         .seeds(0..20)
         .run();
 }

@@ -130,6 +130,7 @@ proptest! {
             let (room, lines) = match command.clone() {
                 ChatCommand::Say { room, lines } => (room, lines),
                 ChatCommand::SayByHttp { room, line, .. } => (room, vec![line]),
+                other => unreachable!("{other:?} is not generated"),
             };
             let before = chat.state().clone();
             let heard = said.get(&room).map_or(0, Vec::len) as u64;

@@ -123,7 +123,6 @@ fn transfer(common: &Common, to: Option<NodeId>, output: &Output) -> anyhow::Res
     })?;
     let mut transferred = BTreeMap::from([("from", from.0), ("leader", leader.0)]);
     let best = membership.candidates().max_by_key(|node| details.priority(*node));
-    // The program of an earlier release reports no priority, and keeps the leadership.
     let own = details.priority(leader);
     let preferred = best.filter(|best| own.is_some() && details.priority(*best) > own);
     transferred.extend(preferred.map(|node| ("returns_to", node.0)));

@@ -90,7 +90,7 @@ impl LeaseCommand {
             lease_ms: status.length.as_millis() as u64,
             initial_ms: status.initial.as_millis() as u64,
             fixed: status.is_fixed,
-            can_change: status.can_change,
+            can_change: true,
         };
         output.result(describe(status), &shown)?;
         Ok(Exit::Done)
@@ -142,9 +142,7 @@ fn describe(status: LeaseStatus) -> String {
         Duration::ZERO => "none".to_owned(),
         length => format_duration(length),
     };
-    if !status.can_change {
-        format!("{length}, until the cluster has switched to this release")
-    } else if status.is_fixed {
+    if status.is_fixed {
         format!("{length}, fixed")
     } else if status.initial.is_zero() {
         format!("{length}, as the cluster was created; only `lease set DURATION` enables leases")

@@ -75,24 +75,14 @@ impl ClusterVersions {
 
 #[cfg(test)]
 mod tests {
-    use paxos_core::FrameworkVersion;
-
     use super::*;
 
-    /// Node 1 runs release 056cc99, node 2 this program.
-    fn mixed(cluster_framework: FrameworkVersion) -> ClusterVersions {
-        let mut old = Versions::of_this_program(1);
-        old.protocol = 13;
-        old.cluster_framework = FrameworkVersion::V1;
-        let mut new = Versions::of_this_program(1);
-        new.cluster_framework = cluster_framework;
-        ClusterVersions((1..).map(NodeId).zip([old, new].map(NodeDetails::new)).collect())
-    }
-
     #[test]
-    fn an_old_node_is_outdated() {
-        let before = mixed(FrameworkVersion::V1);
-        assert!(before.outdated().map(|(node, _)| node).eq([NodeId(1)]));
-        assert_eq!(before.lines().len(), 2);
+    fn a_node_with_a_lower_protocol_is_outdated() {
+        let mut nodes = [1, 1].map(Versions::of_this_program);
+        nodes[1].protocol += 1;
+        let mixed = ClusterVersions((1..).map(NodeId).zip(nodes.map(NodeDetails::new)).collect());
+        assert!(mixed.outdated().map(|(node, _)| node).eq([NodeId(1)]));
+        assert_eq!(mixed.lines().len(), 2);
     }
 }

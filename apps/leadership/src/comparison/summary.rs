@@ -101,11 +101,6 @@ fn paired(cell: &Cell, all: &[Cell]) -> Option<Estimate> {
     (!differences.is_empty()).then(|| bootstrap(&differences, median))
 }
 
-fn median_time(times: impl Iterator<Item = Duration>) -> Option<Estimate> {
-    let times: Vec<_> = times.map(millis).collect();
-    (!times.is_empty()).then(|| bootstrap(&times, median))
-}
-
 fn median(values: &[f64]) -> f64 {
     quantile(values, 0.5)
 }

@@ -120,7 +120,7 @@ proptest! {
 fn replicas_agree_and_survive_snapshots() {
     paxos_testkit::check::<LockServiceV2>()
         .commands(|random, state| {
-            let known = state.0.sessions.ids().chain([LockSession(1)]);
+            let known = state.sessions.ids().chain([LockSession(1)]);
             let session = random.pick(known.collect::<Vec<_>>()).unwrap();
             let name = random.pick(["a", "b"]).unwrap();
             match random.below(9) {
@@ -142,7 +142,7 @@ fn replicas_agree_and_survive_snapshots() {
         })
         .queries(|_, _| Query::List { prefix: String::new(), after: String::new() })
         .invariant(|locks| {
-            locks.0.check(1);
+            locks.check(1);
             true
         })
         .seeds(0..short_or_full(10, 40))

@@ -8,10 +8,7 @@ use std::time::Duration;
 
 use actix::{Actor, ActorContext, ActorFutureExt, AsyncContext, Context, Handler, WrapFuture};
 use paxos_core::encoding::marks;
-use paxos_core::{
-    Applied, Effect, Envelope, FrameworkVersion, LocalMessage, Outcome, Slot, SnapshotSchedule,
-    Time,
-};
+use paxos_core::{Applied, Effect, Envelope, LocalMessage, Outcome, Slot, SnapshotSchedule, Time};
 
 use self::host::ActorHost;
 use crate::actors::snapshot_store::FetchedState;
@@ -245,10 +242,8 @@ impl ApplyActor {
             return None;
         }
         let replica = self.applier.replica();
-        // With version 1, the gateway of an earlier release would pass the mark on to its client.
         for index in replica.replayed() {
             if let Outcome::Replied(reply) = &mut outcomes[*index]
-                && replica.framework_version() >= FrameworkVersion::V2
                 && marks::failure_in(reply).is_none()
             {
                 *reply = marks::replayed(reply);

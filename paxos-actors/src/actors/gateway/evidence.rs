@@ -2,8 +2,8 @@
 
 use actix::{Context, Handler};
 use paxos_core::internal::{SurveyAnswer, SurveyRound};
-use paxos_core::{ExtendedInput, ExtendedMessage, FrameworkVersion, LinkMeasurement, NodeId, Time};
-use paxos_net::internal::{has_small_mtu, peer_versions};
+use paxos_core::{ExtendedInput, ExtendedMessage, LinkMeasurement, NodeId, Time};
+use paxos_net::internal::has_small_mtu;
 
 use super::GatewayActor;
 use super::link_survey::OwnLinks;
@@ -34,7 +34,6 @@ impl GatewayActor {
             reached: self.reached.clone(),
             heartbeats: peers.last_heartbeats(),
             answers,
-            old: links.old,
             report_time: farthest.unwrap_or_default() + self.heartbeat_interval,
             pace: self.router.slot_time() + self.heartbeat_interval,
         };
@@ -93,18 +92,14 @@ impl GatewayActor {
 
     fn own_links(&self, peers: &Peers) -> OwnLinks {
         let mut links = OwnLinks::default();
-        let mut versions = peer_versions(&peers.links);
-        versions.retain(|peer, _| self.reached.contains(peer));
-        for (peer, version) in versions {
-            if version < FrameworkVersion::V4 {
-                links.old.insert(peer);
-            } else {
+        for (peer, link) in peers.links.report() {
+            if link.up && self.reached.contains(&peer) {
                 links.awaited.insert(peer);
             }
+            if has_small_mtu(&link) {
+                links.narrow.insert(peer);
+            }
         }
-        let reports = peers.links.report().into_iter();
-        links.narrow =
-            reports.filter(|(_, link)| has_small_mtu(link)).map(|(peer, _)| peer).collect();
         links
     }
 }

@@ -45,10 +45,8 @@ pub(super) struct SurveyReaction {
 /// The links of a node, as far as a survey cannot show them.
 #[derive(Debug, Default)]
 pub(super) struct OwnLinks {
-    /// The peers that send heartbeats, and take part in surveys.
+    /// The peers that send heartbeats.
     pub(super) awaited: BTreeSet<NodeId>,
-    /// The peers that send heartbeats, but run a release without surveys.
-    pub(super) old: BTreeSet<NodeId>,
     /// The peers that only small packets reach.
     pub(super) narrow: BTreeSet<NodeId>,
 }
@@ -88,9 +86,8 @@ impl NodeSurvey {
 
     /// The answer of this node; `None` before the first round.
     pub(super) fn answer(&self, links: &OwnLinks, is_log_stalled: bool) -> Option<SurveyAnswer> {
-        let SurveyRound { ballot, began } = self.round?;
+        let ballot = self.round?.ballot;
         let mut heard = self.heard.clone();
-        heard.extend(links.old.iter().map(|peer| (*peer, began)));
         heard.retain(|peer, _| !links.narrow.contains(peer));
         Some(SurveyAnswer { ballot, heard, is_log_stalled })
     }
@@ -199,10 +196,11 @@ mod tests {
     }
 
     #[test]
-    fn an_old_peer_counts_by_its_heartbeats_and_a_narrow_link_never() {
-        let links = OwnLinks { old: [PEER].into(), narrow: [LEADER].into(), ..OwnLinks::default() };
+    fn a_narrow_link_never_counts() {
+        let links = OwnLinks { narrow: [LEADER].into(), ..OwnLinks::default() };
         let mut survey = NodeSurvey::default();
         survey.on_round(LEADER, round(1, 10), &links);
+        survey.on_round(PEER, round(1, 10), &links);
         assert_eq!(survey.answer(&links, false).unwrap().heard, [(PEER, Time(10))].into());
     }
 }

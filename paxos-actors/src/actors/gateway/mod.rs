@@ -25,8 +25,7 @@ use actix::{
 };
 use paxos_core::internal::is_forming;
 use paxos_core::{
-    Ballot, Effect, ElectionPhase, FrameworkVersion, LeaderChange, Membership, NodeId, RoleKind,
-    Slot, Status, Time,
+    Ballot, Effect, ElectionPhase, LeaderChange, Membership, NodeId, RoleKind, Slot, Status, Time,
 };
 use paxos_net::Caller;
 use paxos_net::protocol::{
@@ -143,7 +142,7 @@ impl GatewayActor {
         self
     }
 
-    /// During an upgrade, the gateway refuses the commands that the earlier program lacks.
+    /// During an upgrade, the gateway refuses the commands that the earlier program of the service lacks.
     pub(crate) fn with_known_commands(mut self, commands: KnownCommands) -> Self {
         self.request_table.set_known_commands(commands);
         self
@@ -325,11 +324,7 @@ impl GatewayActor {
     /// safe.
     fn send_responses(&self, peer: NodeId, responses: Vec<ClientResponse>) {
         let peers = self.router.peers.get();
-        let may_be_v1 = self.router.upkeep.status().required == FrameworkVersion::V1;
-        for mut response in responses {
-            if may_be_v1 {
-                response.restrict_to_v1();
-            }
+        for response in responses {
             let relay = Relay::Responses(vec![response]);
             if !peers.is_some_and(|peers| peers.links.relay(peer, &relay)) {
                 self.router.gauges.count_dropped(1);

@@ -360,7 +360,7 @@ impl RequestTable {
             for (pending, outcome) in requests.into_iter().zip(outcomes) {
                 let Some(pending) = pending else { continue };
                 let response = match outcome {
-                    // Another copy may have run. Earlier releases know this response too.
+                    // Another copy may have run.
                     Outcome::Rejected(Rejection::Overtaken) => {
                         Response::Unknown { why: self.leader.reach() }
                     }

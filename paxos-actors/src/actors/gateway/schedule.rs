@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use actix::{AsyncContext, Context, Handler};
-use paxos_core::{FrameworkVersion, Measurements, NodeId, RoleKind, Time};
+use paxos_core::{Measurements, NodeId, RoleKind, Time};
 
 use super::GatewayActor;
 use crate::actors::deadline::DeadlineTimer;
@@ -98,11 +98,9 @@ impl Handler<LinksMeasured> for GatewayActor {
 fn may_answer_reads(router: &Router, leader: NodeId) -> bool {
     // Users send long queries to a read replica so that they delay no command.
     let is_read_replica = !router.actors.roles.contains_key(&RoleKind::Proposer);
-    // Earlier releases have no rule for access, and relay no large answers.
-    let knows_rules = router.upkeep.status().required >= FrameworkVersion::V3;
     // Another version of the service can have other answers and another rule.
     let has_same_service = router.peers.get().is_some_and(|peers| peers.has_same_service(leader));
-    !is_read_replica && knows_rules && has_same_service
+    !is_read_replica && has_same_service
 }
 
 /// Whether this measurement is the nearest one to `due`. If so, `due` moves on.

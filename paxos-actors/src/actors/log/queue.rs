@@ -194,11 +194,8 @@ impl Queue {
         Ok(())
     }
 
-    /// They wait for the switch, because earlier formats have no place for them.
     fn store_backups(&mut self) -> Result<(), LogError> {
-        if let Some(backups) = &self.backups
-            && self.log.version() >= FrameworkVersion::V4
-        {
+        if let Some(backups) = &self.backups {
             self.log.store_backups(backups.clone())?;
             self.backups = None;
         }
@@ -322,7 +319,7 @@ mod tests {
         let mut disk = MemoryDisk::new().shared();
         let genesis = Membership::of_voters([(NodeId(2), "h2:1".to_owned())]).unwrap();
         let identity = DataIdentity { cluster, node, genesis, role: MemberRole::Learner };
-        format(&mut disk, &identity).unwrap();
+        format(&mut disk, &identity, FrameworkVersion::OLDEST_DATA).unwrap();
         let options = LogOptions { segment_bytes: 4096, ..LogOptions::default() };
         let log = Log::open(Box::new(disk), cluster, node, options).unwrap().0;
         let mut queue = Queue::new(log, router(), Arc::default());

@@ -114,9 +114,8 @@ impl ChunkSender {
         if end.is_none() && self.router.snapshots.needs_repair() {
             response = Response::Refused(Refused::Busy);
         } else if let Some(snapshot) = found.cloned() {
-            let read =
-                snapshots.read_for_backup(&snapshot, offset, CHUNK_BYTES, caller.replies.version());
-            if let Some((snapshot, chunk)) = read? {
+            let bytes = CHUNK_BYTES.min(snapshot.bytes.saturating_sub(offset));
+            if let Some(chunk) = snapshots.read_chunk(&snapshot, offset, bytes)? {
                 self.kind
                     .on_chunk_sent(offset.saturating_add(chunk.len() as u64) >= snapshot.bytes);
                 response = Response::SnapshotChunk { snapshot, bytes: Bytes::from(chunk) };

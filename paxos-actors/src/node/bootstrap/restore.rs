@@ -13,10 +13,10 @@ use paxos_core::{
 use super::{ExtendedInitOptions, InitError, InitOptions, create, plan};
 use crate::config::cluster_file::ClusterFile;
 use crate::database::Database;
+use crate::legacy;
 use crate::log::{
     DataIdentity, Directory, Log, LogOptions, SNAPSHOTS, SnapshotContent, Snapshots, split_export,
 };
-use crate::node::legacy;
 use crate::runtime::clock::Clock;
 
 /// The name of this module in the log and in `RUST_LOG`.

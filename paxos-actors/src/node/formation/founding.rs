@@ -7,6 +7,7 @@ use std::fs::{self, File};
 use std::io::{self, SeekFrom, Write};
 use std::path::Path;
 
+use paxos_core::FrameworkVersion;
 use paxos_core::{ClusterId, MemberRole, NodeId, StateMachine};
 
 use crate::config::start_error::StartError;
@@ -61,7 +62,7 @@ fn write(
     export_offset: Option<u64>,
     file: &mut Spool,
 ) -> Result<(), InitError> {
-    log::format_for_new_cluster(&mut Directory::new(folder), identity)?;
+    log::format(&mut Directory::new(folder), identity, FrameworkVersion::LATEST)?;
     let mut copy = |to: &mut dyn Write| {
         let file = file.rewound()?;
         file.seek(SeekFrom::Start(export_offset.unwrap_or_default()))?;

@@ -2,21 +2,10 @@
 
 use paxos_core::IdempotencyKey;
 
-use super::{LOCAL, Servers, hold_first_version, ok};
+use super::{Servers, ok};
 use crate::sum::Sum;
-use crate::support::{Cluster, answered};
 
 impl Servers {
-    /// A node that stays in the version of the framework that release 056cc99 has.
-    async fn start_before_switch() -> Self {
-        let files = Cluster::init::<Sum>(1);
-        hold_first_version(&files);
-        let mut cluster = Servers { files, nodes: Vec::new() };
-        cluster.nodes.push(cluster.start_node(1, LOCAL).await.unwrap());
-        answered(async || cluster.nodes[0].client().execute_as::<Sum>(&0).await).await;
-        cluster
-    }
-
     async fn add_once(&self, key: &str, query: &str, by: u64) -> (u16, String) {
         let headers = format!("Content-Type: application/json\r\nIdempotency-Key: {key}\r\n");
         self.send(1, &format!("POST /v1/command{query}"), &headers, &by.to_string()).await
@@ -48,13 +37,5 @@ async fn a_request_to_an_old_release_can_be_repeated_after_the_switch() {
     assert_eq!(cluster.add_once("k", "?_=1", 5).await, ok(r#"{"v":1,"reply":5}"#));
     assert_eq!(cluster.add_once("k", "?_=2", 5).await.0, 422);
     assert_eq!(cluster.add(1, 0, "").await, ok(r#"{"v":1,"reply":5}"#));
-    cluster.stop().await;
-}
-
-#[actix_rt::test]
-async fn a_request_can_be_repeated_at_an_old_release_before_the_switch() {
-    let cluster = Servers::start_before_switch().await;
-    assert_eq!(cluster.add_once("k", "?_=1", 5).await, ok(r#"{"v":1,"reply":5}"#));
-    assert_eq!(cluster.add_as_old_node("k", "?_=1", 5).await, 5);
     cluster.stop().await;
 }

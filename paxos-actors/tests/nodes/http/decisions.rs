@@ -15,7 +15,6 @@ use paxos_actors::{Access, AccessContext, Context, StateMachine};
 use paxos_core::IdempotencyKey;
 use serde::{Deserialize, Serialize};
 
-use super::hold_first_version;
 use crate::own_service::fixtures::assert_says;
 use crate::own_service::fixtures::web::answer;
 use crate::support::{Cluster, answered, until};
@@ -308,16 +307,6 @@ async fn a_route_may_answer_before_it_sends_its_command() {
 }
 
 #[actix_rt::test]
-async fn a_repeat_without_a_command_finds_the_key_of_the_first_version() {
-    let mut cluster = Cluster::init::<BoxOffice>(1);
-    hold_first_version(&cluster);
-    let server = cluster.serve::<BoxOffice>(1, ROUTES).await;
-    assert_answer(server, "POST /sale/error?_=1", KEY, "sold").await;
-    answer(422, server, "POST /sale/error?_=1", &format!("{KEY}{CLOSED}: 1\r\n")).await;
-    cluster.stop_all().await;
-}
-
-#[actix_rt::test]
 async fn reads_are_replayed_before_each_command_and_fresh_after_the_last() {
     let mut cluster = Cluster::init::<BoxOffice>(1);
     let server = cluster.serve::<BoxOffice>(1, ROUTES).await;
@@ -344,15 +333,5 @@ async fn a_route_that_reads_finds_the_key_of_an_old_release() {
     let server = cluster.serve::<BoxOffice>(1, ROUTES).await;
     assert!(hold_as_old_node(&cluster).await);
     assert!(answer(200, server, "POST /hold/counted", KEY).await.ends_with("seat 102: true"));
-    cluster.stop_all().await;
-}
-
-#[actix_rt::test]
-async fn an_old_release_finds_the_key_of_a_route_that_reads_before_the_switch() {
-    let mut cluster = Cluster::init::<BoxOffice>(1);
-    hold_first_version(&cluster);
-    let server = cluster.serve::<BoxOffice>(1, ROUTES).await;
-    assert!(answer(200, server, "POST /hold/counted", KEY).await.ends_with("seat 102: true"));
-    assert!(hold_as_old_node(&cluster).await);
     cluster.stop_all().await;
 }

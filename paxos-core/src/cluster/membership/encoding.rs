@@ -14,13 +14,6 @@ use crate::base::ids::Slot;
 /// Marks the pair with the lives. No log reaches this slot.
 const LIVES: Slot = Slot(u64::MAX);
 
-impl Configurations {
-    /// The same memberships in the frozen form, which programs before release 0.3.0 can decode.
-    pub(crate) fn without_lives(&self) -> Self {
-        Configurations::new(self.0.memberships.clone(), Rejoins::new())
-    }
-}
-
 impl Serialize for Configurations {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let Chain { memberships, rejoins } = &*self.0;

@@ -69,7 +69,7 @@ impl Learner {
     pub(super) fn answer_fetch(&mut self, to: NodeId, first: Slot, out: &mut Vec<Effect>) {
         let window = 2 * self.configurations.alpha();
         let mut values_max = self.options.fill_values.min(window as usize);
-        if self.arrivals.link(to).takes_large_answers() {
+        if self.arrivals.link(to).is_far() {
             values_max *= FAR_FILL_FACTOR;
         }
         let mut bytes = 0;

@@ -18,7 +18,7 @@ const QUEUE_TIME_MAX: Duration = Duration::from_secs(1);
 pub(super) struct WaitingProposal {
     pub(super) ticket: u64,
     pub(super) proposal: Proposal,
-    /// `None` in a proposer that release 0.2.0 has serialized.
+    /// When it began to wait, if that is known.
     pub(super) since: Option<Time>,
 }
 

@@ -4,14 +4,13 @@ use std::borrow::Cow;
 use std::time::Duration;
 
 use super::clock::StampOffsets;
-use super::hash_after;
-use super::old_readers::original_value;
 use super::snapshot::Snapshot;
+use super::value_hash::hash_after;
 use crate::ancestry::Lineage;
 use crate::base::ids::{Ballot, Slot, Time};
-use crate::base::version::FrameworkVersion;
 use crate::cluster::membership::Configurations;
 use crate::extension::ExtendedEntry;
+use crate::legacy::converted_backups::original_value;
 use crate::protocol::value::Value;
 use crate::service::state_machine::RestoreError;
 
@@ -22,7 +21,7 @@ use crate::service::state_machine::RestoreError;
 pub struct LogCursor {
     next: Slot,
     configurations: Configurations,
-    is_extended: bool,
+    has_dates_and_hashes: bool,
     stamp: Time,
     offsets: StampOffsets,
     hash: u64,
@@ -67,7 +66,7 @@ impl LogCursor {
         Ok(LogCursor {
             next: snapshot.next,
             configurations: snapshot.configurations,
-            is_extended: snapshot.framework >= FrameworkVersion::V2,
+            has_dates_and_hashes: snapshot.framework.has_dates_and_hashes(),
             stamp: snapshot.time,
             offsets: snapshot.extension.offsets,
             hash: snapshot.extension.values,
@@ -104,20 +103,20 @@ impl LogCursor {
                 let (date, switches) = match ExtendedEntry::decode(&batch.bytes) {
                     None | Some(ExtendedEntry::Migrated(_)) => (None, false),
                     Some(ExtendedEntry::Announce(announced)) => (Some(announced.date), true),
-                    Some(entry) => (None, entry.since() >= FrameworkVersion::V2),
+                    Some(entry) => (None, entry.since().has_dates_and_hashes()),
                 };
-                if self.is_extended || date.is_some() {
+                if self.has_dates_and_hashes || date.is_some() {
                     self.offsets.on_batch(self.stamp, batch, date);
                 }
                 self.stamp = self.stamp.max(batch.stamp);
-                self.is_extended |= switches;
+                self.has_dates_and_hashes |= switches;
             }
         }
         self.next = slot.next();
         if let Some(lineage) = &mut self.lineage {
             lineage.push(&original_value(value));
         }
-        if self.is_extended {
+        if self.has_dates_and_hashes {
             self.hash = hash_after(self.hash, value);
             self.offsets.on_slot(slot, &self.configurations);
         }

@@ -3,9 +3,9 @@
 use serde::{Deserialize, Serialize};
 
 use super::LogCursor;
-use super::old_readers::original_value;
 use crate::ancestry::ForkCheck;
 use crate::ancestry::lineage::{Descent, Lineage};
+use crate::legacy::converted_backups::original_value;
 use crate::protocol::value::Value;
 
 /// Identifies a whole log in a few bytes.

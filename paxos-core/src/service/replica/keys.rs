@@ -4,7 +4,6 @@ use bytes::Bytes;
 
 use super::Replica;
 use crate::base::ids::{IdempotencyKey, SessionId, Slot};
-use crate::base::version::FrameworkVersion;
 use crate::encoding::Encoding;
 use crate::extension::key_limits::{KeyLimits, KeyUsage};
 use crate::protocol::value::Batch;
@@ -47,7 +46,7 @@ impl<S: StateMachine> Replica<S> {
         let old_table_expired = self.keyed_replies.expire_after(lifetime, now);
         let new_table_expired = self.keys.expire(now);
         let has_expired = old_table_expired || new_table_expired;
-        if self.framework >= FrameworkVersion::V3 {
+        if self.framework.refuses_overtaken_keys() {
             self.recent.add(slot, batch, has_expired, self.configurations.alpha());
         }
     }
@@ -69,12 +68,12 @@ impl<S: StateMachine> Replica<S> {
             .reply_if_dropped(context, bytes)
             .unwrap_or_else(|| self.run_in_own_session(context, Encoding::of(bytes), command));
         let reply = Bytes::from(reply);
-        if self.is_extended() {
+        if self.framework.has_key_table() {
             self.keys.keep(context.time, context.identity, key, &reply);
         } else {
             self.keyed_replies.keep(context.time, context.identity, key, reply.clone());
         }
-        if self.framework >= FrameworkVersion::V4 {
+        if self.framework.keeps_basis_of_keys() {
             let memo = || memo_in(identities, context.index);
             self.keys.keep_basis(context.time, context.identity, key, bytes, memo);
         }
@@ -114,7 +113,7 @@ impl<S: StateMachine> Replica<S> {
 
     /// Keys from before the switch stay in their table until they expire.
     fn reply_to(&self, identity: &str, key: &IdempotencyKey) -> Result<Option<Bytes>, Rejection> {
-        if !self.is_extended() {
+        if !self.framework.has_key_table() {
             return self.keyed_replies.find(identity, key);
         }
         if let Some(reply) = self.keyed_replies.stored(identity, key)? {
@@ -135,6 +134,7 @@ mod tests {
 
     use super::*;
     use crate::base::ids::{Ballot, NodeId, Origin, Time};
+    use crate::base::version::FrameworkVersion;
     use crate::cluster::membership::{Configurations, Membership};
     use crate::extension::ExtendedEntry;
     use crate::extension::key_limits::KeyLimitsChange;

@@ -15,10 +15,10 @@ use crate::cluster::lease_setting::LeaseSetting;
 use crate::cluster::membership::Configurations;
 use crate::encoding::layout::TypeLayout;
 use crate::extension::announcement::ServiceTypes;
+use crate::legacy::keyed_replies::KeyedReplies;
 use crate::service::batch::encode;
 use crate::service::drop_history::DropHistory;
 use crate::service::key_table::KeyTable;
-use crate::service::keyed_replies::KeyedReplies;
 use crate::service::sessions::Sessions;
 use crate::service::state_machine::RestoreError;
 
@@ -145,7 +145,7 @@ impl<'a> Snapshot<'a> {
     pub(super) fn decode(bytes: &'a [u8]) -> Result<Self, RestoreError> {
         let VersionEnvelope { version, body } = VersionEnvelope::split(bytes)
             .unwrap_or(VersionEnvelope::new(FrameworkVersion::V1, bytes));
-        if !FrameworkVersion::supported().any(|supported| supported == version) {
+        if !FrameworkVersion::readable().any(|supported| supported == version) {
             let release = if version < FrameworkVersion::V1 { "an older" } else { "a newer" };
             let format = version.snapshot_format();
             return Err(RestoreError(format!(
@@ -168,14 +168,6 @@ impl<'a> Snapshot<'a> {
         let has_drops = version >= FrameworkVersion::V4 && !rest.is_empty();
         let drops = if has_drops { postcard::from_bytes(rest) } else { Ok(Cow::default()) };
         Ok(Snapshot { keys, lineage, recent, drops: drops.map_err(invalid)?, ..snapshot })
-    }
-
-    /// The bytes before the field `configurations`, that field, and the bytes after it. `body` is
-    /// the beginning of a snapshot without its envelope. `None` if it is too short or invalid.
-    pub(super) fn split_at_configurations(body: &[u8]) -> Option<(&[u8], Configurations, &[u8])> {
-        let (_, rest) = postcard::take_from_bytes::<EarlierFields>(body).ok()?;
-        let (configurations, after) = postcard::take_from_bytes(rest).ok()?;
-        Some((&body[..body.len() - rest.len()], configurations, after))
     }
 }
 

@@ -3,8 +3,8 @@ use crate::RestoreError;
 use crate::base::ids::IdempotencyKey;
 use crate::base::ids::NodeId;
 use crate::cluster::membership::{ChangeError, MemberRole, Membership};
+use crate::legacy::keyed_replies::KEY_LIFETIME;
 use crate::service::batch::{Entry, Operation};
-use crate::service::keyed_replies::KEY_LIFETIME;
 
 fn new() -> Replica<Sum> {
     Replica::new(genesis())

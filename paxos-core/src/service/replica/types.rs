@@ -109,13 +109,13 @@ impl<S: StateMachine> Replica<S> {
                 S::VERSION.max(types.version.saturating_add(1))
             }
             Some(types) => types.version,
-            // Nodes of release 056cc99 may still take part, and they announce nothing.
-            None if self.compact.exists && !self.is_extended() => u32::MAX,
+            // In these slots, no leader announces its types.
+            None if self.compact.exists && !self.framework.has_dates_and_hashes() => u32::MAX,
             None => S::VERSION,
         }
     }
 
-    /// Decodes a chosen command. Earlier releases had no limit on its nesting.
+    /// Decodes a chosen command. Old logs have no limit on its nesting.
     pub(super) fn decode_command(&self, bytes: &[u8]) -> Option<S::Command> {
         match Encoding::of(bytes) {
             Encoding::Compact if self.compact.misreads.is_some() => None,

@@ -87,12 +87,7 @@ impl ClusterHealth {
             let Some(own) = self.details.get(&node) else {
                 return details.refuses.get(&node).cloned();
             };
-            // A node of release 056cc99 does not report its refusals.
-            let required = details.versions.cluster_framework.protocol();
-            let too_old = (own.versions.protocol < required).then(|| {
-                format!("the cluster has switched to protocol {required}: upgrade the program")
-            });
-            too_old.or_else(|| own.refused_by.get(peer).cloned())
+            own.refused_by.get(peer).cloned()
         };
         self.details
             .iter()
@@ -136,7 +131,7 @@ impl ClusterHealth {
                 findings.push(finding(Symptom::LinkDown, text));
             }
         }
-        // Nodes of earlier releases do not measure their lag.
+        // A node that no heartbeat of the leader reaches cannot measure its own lag.
         let leader = self.status.leader.and_then(|leader| self.report(NodeId(leader)));
         let lag = leader.map_or(0, |leader| leader.status.next.0.saturating_sub(report.next.0));
         let is_explained = findings.iter().any(|finding| finding.severity >= Severity::Unreliable);

@@ -23,7 +23,7 @@ impl HealthFinding {
         let mut add = |symptom, text: &str| findings.push(Self::new(symptom, node, text));
         for alarm in &details.alarms {
             if alarm == UpkeepStatus::BLOCKED {
-                // From release 0.5.0 on, a node has a finding of its own that names the call.
+                // The node may have a finding of its own that names the call.
                 if details.findings.iter().all(|finding| finding.symptom != Symptom::Blocked) {
                     add(Symptom::Blocked, alarm);
                 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use paxos_core::MemberRole::{self, Learner, ReadReplica, Voter, Witness};
 use paxos_core::upkeep::UpkeepStatus;
-use paxos_core::{Ballot, FrameworkVersion, HostedRoles, Life, Member, Quorums, Slot, Status};
+use paxos_core::{Ballot, HostedRoles, Life, Member, Quorums, Slot, Status};
 
 use super::*;
 use crate::pki::credentials::CertificateReport;
@@ -223,19 +223,6 @@ fn a_restart_helps_a_blocked_service_unless_its_disk_hangs() {
     assert_eq!(blocked().health().findings[0].severity, Severity::Stuck);
     let hung = blocked().with_symptom(3, Symptom::DiskHung).health().findings.remove(0);
     assert_eq!((hung.symptom, hung.severity), (Symptom::DiskHung, Severity::Unready));
-}
-
-#[test]
-fn an_old_node_is_refused_only_after_the_switch() {
-    let mixed = |framework| {
-        let old =
-            Cluster::of(&[Voter; 2]).with(1, |answer| answer.details.versions = Versions::of_v1(1));
-        old.with(2, |answer| answer.details.versions.cluster_framework = framework).health()
-    };
-    assert!(mixed(FrameworkVersion::V1).is_healthy());
-    let after = mixed(FrameworkVersion::V2);
-    assert!(after.refusals(NodeId(1))[&NodeId(2)].contains("protocol 14"));
-    assert!(after.refusals(NodeId(2)).is_empty() && !after.is_healthy());
 }
 
 #[test]

@@ -15,6 +15,7 @@ use crate::endpoint::accept::half_open::HalfOpen;
 use crate::endpoint::state::Shared;
 use crate::endpoint::state::client_connection::ClientConnection;
 use crate::endpoint::state::service::Caller;
+use crate::legacy;
 use crate::pki::identity::IdentityRole;
 use crate::transport::congestion;
 use crate::wire::close::Close;
@@ -48,7 +49,7 @@ pub(crate) async fn serve(
     let client = Arc::new(ClientConnection::new(codec, outbox));
     let hello_result = timeout_at(deadline, exchange_hello(&shared, &connection, &client)).await;
     drop(half_open);
-    let (version, send, mut reader) = match hello_result.unwrap_or(Err(Close::NO_HELLO)) {
+    let (send, mut reader) = match hello_result.unwrap_or(Err(Close::NO_HELLO)) {
         Ok(streams) => streams,
         // A client dials several nodes, and may be done before all of them have answered.
         Err(_) if has_left(&connection) => {
@@ -70,7 +71,7 @@ pub(crate) async fn serve(
         identity: identity.into(),
         connection: shared.clients.next_connection(),
         peer: matches!(role, IdentityRole::Peer(_)),
-        replies: client.replies(version, shared.counts.clone()),
+        replies: client.replies(shared.counts.clone()),
     };
     let replies = caller.replies.clone();
     let reason = serve_requests(&shared, &client, caller, send, reader).await;
@@ -88,15 +89,18 @@ async fn exchange_hello(
     shared: &Shared,
     connection: &Connection,
     client: &ClientConnection,
-) -> Result<(FrameworkVersion, SendStream, FrameReader), Close> {
+) -> Result<(SendStream, FrameReader), Close> {
     let (send, receive) = connection.accept_bi().await.map_err(|_| Close::NO_HELLO)?;
     let mut reader = FrameReader::new(receive, CLIENT_FRAME_MAX);
     let frame = reader.next().await.map_err(|_| Close::NO_HELLO)?;
     let hello: ClientHello = client.codec.decode(&frame).map_err(|_| Close::NO_HELLO)?;
-    let version = FrameworkVersion::negotiate(hello.version).ok_or(Close::TOO_OLD)?;
+    let Some(version) = FrameworkVersion::negotiate(hello.version) else {
+        Close::TOO_OLD.apply_with(connection, &legacy::client_is_too_old(hello.version));
+        return Err(Close::TOO_OLD);
+    };
     let welcome = shared.welcome(version.protocol());
     client.send_welcome(welcome).map_err(|_| Close::NO_HELLO)?;
-    Ok((version, send, reader))
+    Ok((send, reader))
 }
 
 /// Reads requests and writes responses until the connection must be closed. Returns the reason.

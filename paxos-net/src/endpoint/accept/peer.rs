@@ -15,6 +15,7 @@ use tracing::{debug, info, warn};
 
 use crate::endpoint::accept::half_open::HalfOpen;
 use crate::endpoint::state::Shared;
+use crate::legacy;
 use crate::transport::addresses::canonical;
 use crate::transport::limits::Limits;
 use crate::wire::close::{self, Close};
@@ -22,7 +23,7 @@ use crate::wire::codec::Codec;
 use crate::wire::frame::{
     self, Ended, FrameReader, PEER_FRAME_MAX, RELAY, RESULT_FRAME_MAX, SNAPSHOTS,
 };
-use crate::wire::protocol::{Hello, HelloAnswer, PeerRefusal, Relay, VERSION};
+use crate::wire::protocol::{Hello, HelloAnswer, PeerRefusal, Relay};
 use crate::wire::receipts::{self, ReadBytes};
 
 /// The name of this module in the log and in `RUST_LOG`.
@@ -83,7 +84,14 @@ async fn exchange_hello(
     let (mut send, receive) = connection.accept_bi().await.map_err(|_| None)?;
     let mut reader = FrameReader::new(receive, HELLO_MAX);
     let hello: Hello = codec.decode(&reader.next().await.map_err(|_| None)?).map_err(|_| None)?;
-    let ancestry = read_ancestry(&mut reader, codec, &hello).await.ok_or(None)?;
+    if FrameworkVersion::negotiate(hello.version).is_none() {
+        // No refusal that such a peer can decode has a text, but it prints the reason of a close.
+        let reason = legacy::node_is_too_old(hello.version);
+        warn!(target: LOG_TARGET, %from, "refused: {reason}");
+        Close::TOO_OLD.apply_with(connection, &reason);
+        return Err(None);
+    }
+    let ancestry = read_ancestry(&mut reader, codec).await.ok_or(None)?;
     let incarnation = hello.incarnation;
     let checked = check_hello(&shared.hello, &hello, from)
         .and_then(|()| shared.service.check_ancestry(from, &ancestry));
@@ -103,14 +111,7 @@ async fn exchange_hello(
 }
 
 /// The runs that follow a hello, if it has any. `None`: they are invalid.
-async fn read_ancestry(
-    reader: &mut FrameReader,
-    codec: Codec,
-    hello: &Hello,
-) -> Option<RunAncestry> {
-    if hello.version < FrameworkVersion::V3.protocol() {
-        return Some(RunAncestry::default());
-    }
+async fn read_ancestry(reader: &mut FrameReader, codec: Codec) -> Option<RunAncestry> {
     match reader.next().await {
         Ok(frame) => codec.decode(&frame).ok(),
         Err(Ended::Finished) => Some(RunAncestry::default()),
@@ -120,9 +121,6 @@ async fn read_ancestry(
 
 /// Checks everything that does not depend on the node's stored state.
 fn check_hello(ours: &Hello, theirs: &Hello, certified: NodeId) -> Result<(), PeerRefusal> {
-    if FrameworkVersion::negotiate(theirs.version).is_none() {
-        return Err(PeerRefusal::Version { ours: VERSION, theirs: theirs.version });
-    }
     if theirs.cluster != ours.cluster {
         return Err(PeerRefusal::ForeignCluster { ours: ours.cluster, theirs: theirs.cluster });
     }

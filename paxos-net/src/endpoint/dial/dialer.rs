@@ -112,9 +112,8 @@ impl PeerDialer {
         let hello =
             timeout_at(deadline, exchange_hello(shared, state, &connection, &address)).await;
         let hello = hello.map_err(|_| DialError::Silent { address })??;
-        let too_old = PeerRefusal::Version { ours: shared.hello.version, theirs: hello.version };
         let version =
-            FrameworkVersion::negotiate(hello.version).ok_or(DialError::Refused(too_old))?;
+            FrameworkVersion::negotiate(hello.version).ok_or(DialError::OldNode(hello.version))?;
         if shared.peers.is_former_life(state.peer, hello.incarnation) {
             Close::FORMER_LIFE.apply(&connection);
             return Err(DialError::Failed("only a former life of it answers".to_owned()));
@@ -161,7 +160,6 @@ async fn exchange_hello(
     let mut bytes = Vec::new();
     let failed = |error: FrameTooLarge| DialError::Failed(error.to_string());
     frame::append(&mut bytes, state.codec, &shared.hello, PEER_FRAME_MAX).map_err(failed)?;
-    // An earlier release reads only the first frame.
     if let Some(ancestry) = shared.service.ancestry() {
         frame::append(&mut bytes, state.codec, ancestry, PEER_FRAME_MAX).map_err(failed)?;
     }

@@ -10,8 +10,7 @@ use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
 use paxos_core::{
-    Configurations, ExtendedMessage, FrameworkVersion, Measurements, Message, NodeId, Slot,
-    VersionEnvelope,
+    Configurations, ExtendedMessage, Measurements, Message, NodeId, Slot, VersionEnvelope,
 };
 use tokio::sync::{Notify, watch};
 
@@ -66,9 +65,8 @@ impl Link {
     pub fn send_extended(&self, message: &ExtendedMessage) {
         let state = &self.state;
         state.queue_lingering();
-        // The lock keeps the message from reaching a later connection with a lower version.
         let up = state.up.lock();
-        if up.as_ref().is_some_and(|(_, version)| *version >= message.since()) {
+        if up.is_some() {
             let envelope = VersionEnvelope::new(message.since(), message);
             let queued = state.outbox(CONTROL).push(state.codec, &[envelope], PEER_FRAME_MAX);
             state.count(queued.is_ok());
@@ -224,10 +222,4 @@ pub fn end_former_lives(links: &Links, configurations: &Configurations) {
     for member in configurations.newest().1.members.keys() {
         shared.peers.set_life(*member, configurations.newest_life(*member));
     }
-}
-
-/// The version that each link has negotiated, if it is up.
-pub fn peer_versions(links: &Links) -> BTreeMap<NodeId, FrameworkVersion> {
-    let version = |link: &Link| link.state.up.lock().as_ref().map(|(_, version)| *version);
-    links.open.lock().iter().filter_map(|(peer, link)| Some((*peer, version(link)?))).collect()
 }

@@ -39,9 +39,6 @@ const LINGERING_MAX: usize = 64;
 /// The most datagrams that wait for the task of a link. Further ones are dropped.
 const DATAGRAMS_MAX: usize = 1024;
 
-/// The largest reply or answer that a node of release 0.2.0 or earlier accepts with either codec.
-const OLD_RESULT_MAX: usize = PEER_FRAME_MAX / 4 * 3 - (64 << 10);
-
 /// Where an address of a peer comes from. Links try the addresses in this order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum AddressSource {
@@ -73,8 +70,7 @@ pub(super) struct LinkState {
     /// They differ if the peer has moved. The certificate shows at which one it answers.
     pub(super) addresses: Mutex<BTreeMap<AddressSource, String>>,
     pub(super) codec: Codec,
-    /// The connection, and the version that it has negotiated.
-    pub(super) up: Mutex<Option<(Connection, FrameworkVersion)>>,
+    pub(super) up: Mutex<Option<Connection>>,
     /// Why the peer refused the last dial, if it did.
     pub(super) refusal: Mutex<Option<String>>,
     /// The queue and the ledger of each lane, by its number.
@@ -133,7 +129,7 @@ impl LinkState {
     }
 
     pub(super) fn connection(&self) -> Option<Connection> {
-        self.up.lock().as_ref().map(|(connection, _)| connection.clone())
+        self.up.lock().clone()
     }
 
     pub(super) fn count(&self, sent: bool) {
@@ -194,20 +190,16 @@ impl LinkState {
     /// A large result takes the lane of snapshots, so that other responses do not wait for it.
     fn relay_large(&self, mut response: ClientResponse) -> bool {
         let up = self.up.lock();
-        let Some((_, version)) = *up else {
+        if up.is_none() {
             self.count(false);
             return false;
-        };
-        let is_old = version < FrameworkVersion::V3;
-        response.restrict_to_size(if is_old { OLD_RESULT_MAX } else { RESULT_MAX });
-        if version == FrameworkVersion::V1 {
-            response.restrict_to_v1();
         }
+        response.restrict_to_size(RESULT_MAX);
         let size = response.result_size();
         let is_large = response.is_large();
         let relay = Relay::Responses(vec![response]);
         let key = CopyKey::of_relay(&relay);
-        if is_old || !is_large {
+        if !is_large {
             drop(up);
             return self.queue(RELAY, &relay, key);
         }
@@ -301,13 +293,6 @@ impl LinkState {
         }
     }
 
-    /// The bytes that have left the queues.
-    pub(super) fn written(&self) -> LaneBytes {
-        let ledgers = self.ledgers.lock();
-        let waiting = |lane| self.outbox(lane).size() as u64;
-        LANES.map(|lane| ledgers[usize::from(lane)].queued.saturating_sub(waiting(lane)))
-    }
-
     /// The peer has a new link to this node. Its earlier answers may be lost.
     pub(super) fn forget_copies(&self) {
         for ledger in self.ledgers.lock().iter_mut() {
@@ -318,11 +303,10 @@ impl LinkState {
     /// `read`: the bytes that have arrived from the peer.
     pub(super) fn measure(&self, read: LaneBytes) -> LinkMeasurement {
         let now = Instant::now();
-        let (connection, version) = self.up.lock().clone().unzip();
+        let connection = self.connection();
         let relays = &mut self.ledgers.lock()[usize::from(RELAY)];
         let mut link = self.gauge.lock().measure(now, connection.as_ref(), read, relays.arrived);
         link.relay_lag = relays.lag(now);
-        link.has_old_peer = version == Some(FrameworkVersion::V1);
         link
     }
 
@@ -331,9 +315,9 @@ impl LinkState {
         self.is_in_doubt.send_if_modified(|old| std::mem::replace(old, new) != new);
     }
 
-    pub(super) fn set_connection(&self, connection: &Connection, version: FrameworkVersion) {
+    pub(super) fn set_connection(&self, connection: &Connection) {
         *self.gauge.lock() = Gauge::of(connection);
-        *self.up.lock() = Some((connection.clone(), version));
+        *self.up.lock() = Some(connection.clone());
     }
 
     /// Closes the connection and clears the queues. Returns whether the link was up.
@@ -345,7 +329,7 @@ impl LinkState {
             outbox.clear();
         }
         *self.ledgers.lock() = Default::default();
-        was.inspect(|(connection, _)| Close::DONE.apply(connection)).is_some()
+        was.inspect(|connection| Close::DONE.apply(connection)).is_some()
     }
 }
 

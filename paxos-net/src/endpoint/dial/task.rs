@@ -6,7 +6,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use paxos_core::{FrameworkVersion, NodeId};
+use paxos_core::NodeId;
 use quinn::{Connection, WriteError};
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
@@ -77,7 +77,7 @@ async fn stay_connected(
     while !shared.is_closing() {
         let Dialed { connection, incarnation, version } = dialer.dial(replacement.take()).await;
         let began = Instant::now();
-        state.set_connection(&connection, version);
+        state.set_connection(&connection);
         let address = canonical(connection.remote_address());
         shared.clients.change_addresses(|addresses| addresses.set_reached(peer, address));
         let protocol = version.protocol();
@@ -91,7 +91,7 @@ async fn stay_connected(
         lanes.spawn(state.clone().send_datagrams(connection.clone()));
         let lingering = state.clone();
         lanes.spawn(async move { lingering.limit_lingering().await });
-        lanes.spawn(track_arrivals(connection.clone(), state.clone(), version));
+        lanes.spawn(track_arrivals(connection.clone(), state.clone()));
         let reason = tokio::select! {
             biased;
             reason = wait_for_end(&connection, lanes) => reason,
@@ -240,20 +240,11 @@ async fn replace_if_silent(dialer: &mut PeerDialer, connection: &Connection) -> 
     }
 }
 
-/// Tells the ledgers what has arrived. A peer of version 1 sends no receipts, so everything that
-/// QUIC has taken counts as arrived.
-async fn track_arrivals(
-    connection: Connection,
-    state: Arc<LinkState>,
-    version: FrameworkVersion,
-) -> Result<(), WriteError> {
-    if version > FrameworkVersion::V1 {
-        receipts::receive(&connection, |arrived| state.on_receipt(arrived)).await;
-    }
-    loop {
-        sleep(SILENCE_CHECK_INTERVAL).await;
-        state.on_receipt(state.written());
-    }
+/// Tells the ledgers what has arrived.
+async fn track_arrivals(connection: Connection, state: Arc<LinkState>) -> Result<(), WriteError> {
+    receipts::receive(&connection, |arrived| state.on_receipt(arrived)).await;
+    // The task of the link notices the end of the connection.
+    pending().await
 }
 
 /// Writes one lane. If several lanes have data, small messages are sent first and snapshots last.

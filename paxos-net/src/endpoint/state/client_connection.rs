@@ -78,46 +78,23 @@ impl ClientConnection {
         self.in_flight.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// The handle through which the service answers a client of this version.
-    pub(crate) fn replies(
-        self: &Arc<Self>,
-        version: FrameworkVersion,
-        counts: Arc<Counts>,
-    ) -> Replies {
+    /// The handle through which the service answers the client.
+    pub(crate) fn replies(self: &Arc<Self>, counts: Arc<Counts>) -> Replies {
         let client = self.clone();
-        let frame_max =
-            if version >= FrameworkVersion::V3 { RESULT_FRAME_MAX } else { CLIENT_FRAME_MAX };
-        let replies = Replies::to(move |mut responses| {
+        Replies::to(move |mut responses| {
             client.requests_done(responses.len());
             for response in &mut responses {
                 response.remove_replay_prefix();
             }
-            responses.retain_mut(|response| {
-                !(response.is_large() && client.queue_large(response, frame_max))
-            });
-            if version <= FrameworkVersion::V2 {
-                for response in &mut responses {
-                    response.restrict_to_v2();
-                }
-            }
-            if version == FrameworkVersion::V1 {
-                for response in &mut responses {
-                    response.restrict_to_v1();
-                }
-            }
+            responses.retain_mut(|response| !(response.is_large() && client.queue_large(response)));
             counts.add_busy(&responses);
-            client.respond_within(&responses, frame_max);
-        });
-        replies.with_version(version)
+            client.respond(&responses);
+        })
     }
 
     /// Sends responses. If the queue is full, the connection is closed.
     pub(crate) fn respond(&self, responses: &[ClientResponse]) {
-        self.respond_within(responses, CLIENT_FRAME_MAX);
-    }
-
-    fn respond_within(&self, responses: &[ClientResponse], frame_max: usize) {
-        let push = |responses: &[_]| self.outbox.push(self.codec, responses, frame_max);
+        let push = |responses: &[_]| self.outbox.push(self.codec, responses, RESULT_FRAME_MAX);
         let queued = match push(responses) {
             Err(NotQueued::TooLarge) => responses.iter().try_for_each(|response| {
                 match push(std::slice::from_ref(response)) {
@@ -147,9 +124,9 @@ impl ClientConnection {
     }
 
     /// Queues a large response. Returns false if it, or its substitute, needs the ordinary queue.
-    fn queue_large(&self, response: &mut ClientResponse, frame_max: usize) -> bool {
+    fn queue_large(&self, response: &mut ClientResponse) -> bool {
         let size = response.result_size();
-        *response = match self.outbox.push_large(self.codec, response, size, frame_max) {
+        *response = match self.outbox.push_large(self.codec, response, size, RESULT_FRAME_MAX) {
             Ok(_) => return true,
             // Other clients cannot block a result that fits into an ordinary frame.
             Err(NotQueued::Full) if size <= CLIENT_FRAME_MAX && self.outbox.is_half_empty() => {

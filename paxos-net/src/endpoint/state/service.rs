@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use paxos_core::service::limits::RESULT_MAX;
-use paxos_core::{ExtendedMessage, FrameworkVersion, Message, NodeId, RunAncestry};
+use paxos_core::{ExtendedMessage, Message, NodeId, RunAncestry};
 use tokio::sync::oneshot;
 
 use crate::wire::extension::{ExtendedCall, ExtendedResponse};
@@ -112,22 +112,12 @@ pub struct Caller {
 pub struct Replies {
     take: Arc<dyn Fn(Vec<ClientResponse>) + Send + Sync>,
     closed: Arc<AtomicBool>,
-    version: FrameworkVersion,
 }
 
 impl Replies {
     /// Passes responses to a function, which must return immediately.
     pub fn to(take: impl Fn(Vec<ClientResponse>) + Send + Sync + 'static) -> Self {
-        Replies { take: Arc::new(take), closed: Arc::default(), version: FrameworkVersion::LATEST }
-    }
-
-    pub(crate) fn with_version(self, version: FrameworkVersion) -> Self {
-        Replies { version, ..self }
-    }
-
-    /// The highest version of the framework that both the caller and this node support.
-    pub fn version(&self) -> FrameworkVersion {
-        self.version
+        Replies { take: Arc::new(take), closed: Arc::default() }
     }
 
     /// Sends responses. A reply or answer of more than [`RESULT_MAX`] bytes becomes an error.

@@ -2,8 +2,8 @@
 
 use paxos_core::encoding::marks;
 use paxos_core::service::batch::COMMAND_MAX;
-use paxos_core::service::limits::{is_oversized, oversized_reply};
-use paxos_core::{Outcome, Page, Rejection};
+use paxos_core::service::limits::oversized_reply;
+use paxos_core::{Outcome, Page};
 
 use super::{ClientResponse, Refused, Response, Unavailable};
 
@@ -21,8 +21,7 @@ impl ClientResponse {
         }
     }
 
-    /// The substitute for this response if it does not fit into a frame to a client of release
-    /// 0.2.0 or earlier.
+    /// The substitute for this response if it does not fit into a frame.
     #[must_use]
     pub fn too_large(&self) -> Self {
         self.exceeding(COMMAND_MAX)
@@ -71,7 +70,6 @@ impl ClientResponse {
             Response::Done(Outcome::Replied(_)) => {
                 Response::Done(Outcome::Replied(oversized_reply(size, limit).into()))
             }
-            // The nodes of earlier releases report a gap too.
             Response::Watched(Page::Events { events, end }) => {
                 let last = events.last().map_or(*end, |event| event.position);
                 Response::Watched(Page::Lagged { next: last.slot.next() })
@@ -79,62 +77,6 @@ impl ClientResponse {
             _ => Response::Unknown { why: Unavailable::default() },
         };
         ClientResponse { response, ..*self }
-    }
-
-    /// Replaces what a client of release 0.2.0 or earlier cannot decode. Of the refusals that it
-    /// knows, only that of a transfer is final and has a text.
-    pub(crate) fn restrict_to_v2(&mut self) {
-        // These clients expect a gap in the place of an oversized event.
-        if let Response::Watched(page) = &mut self.response
-            && let Page::Events { events, end } = page
-            && let Some(oversized) = events.iter().position(|event| is_oversized(&event.bytes))
-        {
-            let next = events[oversized].position.slot.next();
-            events.truncate(oversized);
-            match events.last() {
-                Some(last) => *end = last.position,
-                None => *page = Page::Lagged { next },
-            }
-        }
-        if let Response::Refused(Refused::UnsafeChange { why }) = &self.response {
-            let why = format!("the membership change is refused: {why}");
-            self.response = Response::Refused(Refused::TransferFailed { why });
-        }
-        // These clients read any reply as "the command ran". A drop also ends their connection, and
-        // they then doubt all refusals and most rejections. This one stays certain, claims no
-        // earlier command, and makes them abandon the session with its used sequence number.
-        if let Response::Done(Outcome::Replied(reply)) = &self.response
-            && marks::is_dropped(reply)
-        {
-            self.response = Response::Done(Outcome::Rejected(Rejection::InvalidKey));
-        }
-        if let Response::Refused(refused @ Refused::Denied) = &mut self.response {
-            *refused = Refused::NotAllowed { identity: "access denied: the caller".to_owned() };
-        }
-    }
-
-    /// Replaces what a program of release 056cc99 cannot decode.
-    pub fn restrict_to_v1(&mut self) {
-        if let Response::Refused(Refused::Rejected(rejection))
-        | Response::Done(Outcome::Rejected(rejection)) = &mut self.response
-            && matches!(rejection, Rejection::Unreadable(_))
-        {
-            *rejection = Rejection::NotACommand;
-        }
-        // That release ignores bytes after a reply, so it would read a prefix as a float or byte.
-        if let Response::Done(Outcome::Replied(bytes)) | Response::Answer { answer: bytes, .. } =
-            &mut self.response
-            && marks::failure_in(bytes).is_some()
-        {
-            bytes.clear();
-        }
-        if let Response::Watched(Page::Events { events, .. }) = &mut self.response {
-            let failed =
-                events.iter_mut().filter(|event| marks::failure_in(&event.bytes).is_some());
-            for event in failed {
-                event.bytes.clear();
-            }
-        }
     }
 
     /// On the connection of a client, a repeated reply has the same bytes as the first one.

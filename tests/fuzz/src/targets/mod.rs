@@ -22,7 +22,7 @@ use paxos_actors::log::{
     DataIdentity, Log, LogOptions, MemoryDisk, OpenError, SnapshotContent, Snapshots, format,
 };
 use paxos_actors::{ClusterFile, InitError, InitOptions, LoggedCommand, PublicUrl, init_from};
-use paxos_core::internal::{convert_value, original_value};
+use paxos_core::internal::{hashed_form, original_value};
 use paxos_core::service::replica::LogCursor;
 use paxos_core::{
     Ballot, Batch, ClusterId, Configurations, ExtendedMessage, FrameworkVersion, MemberRole,
@@ -87,8 +87,8 @@ pub fn backup_log(input: &[u8]) -> bool {
     let mut cursor = LogCursor::after_snapshot(&replica.snapshot()).expect("it is a snapshot");
     for value in &values {
         drop(LoggedCommand::all_in::<CounterService>(value));
-        let converted = convert_value(value, FrameworkVersion::V3);
-        assert_eq!(convert_value(&original_value(&converted), FrameworkVersion::V3), converted);
+        let converted = hashed_form(value);
+        assert_eq!(hashed_form(&original_value(&converted)), converted);
         cursor.advance(value);
         if replica.apply(replica.next(), value).is_err() {
             return false;
@@ -201,7 +201,8 @@ fn new_log() -> Arc<Mutex<MemoryDisk>> {
         genesis: membership::<CounterService>(),
         role: MemberRole::Voter,
     };
-    format(&mut disk.clone(), &identity).expect("an empty disk can be formatted");
+    format(&mut disk.clone(), &identity, FrameworkVersion::OLDEST_DATA)
+        .expect("an empty disk can be formatted");
     // The segment then has frames with both kinds of checksum.
     let (mut log, _) = open_log(&disk).expect("a new log can be opened");
     log.raise_format(FrameworkVersion::LATEST).expect("the disk has space");

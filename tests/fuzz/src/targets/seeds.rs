@@ -10,7 +10,7 @@ use lock::{ClientInfo, LockServiceV2, SessionTimes};
 use paxos_actors::ClusterFile;
 use paxos_actors::log::{MemoryDisk, Snapshots};
 use paxos_core::internal::{
-    CommandPlace, DropEntry, DropMessage, SlotHold, convert_value, drop_history, plan_drops,
+    CommandPlace, DropEntry, DropMessage, SlotHold, drop_history, hashed_form, plan_drops,
 };
 use paxos_core::migrated::{MigratedBatch, MigratedOperation};
 use paxos_core::service::batch::{Commands, Entry};
@@ -133,11 +133,11 @@ fn backup_log() -> Vec<u8> {
 /// As this program stores it, and as release 0.3.0 does.
 fn backup_logs_with_drop() -> Vec<Vec<u8>> {
     let log = log_with_drop();
-    let stored_by = |reader| {
-        let values: Vec<_> = log.iter().map(|value| convert_value(value, reader)).collect();
-        Codec::Binary.encode(&(Slot::FIRST, values))
-    };
-    [FrameworkVersion::LATEST, FrameworkVersion::V3].map(stored_by).into()
+    let converted: Vec<_> = log.iter().map(hashed_form).collect();
+    vec![
+        Codec::Binary.encode(&(Slot::FIRST, &log)),
+        Codec::Binary.encode(&(Slot::FIRST, converted)),
+    ]
 }
 
 fn log_with_drop() -> Vec<Value> {

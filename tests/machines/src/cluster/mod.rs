@@ -25,6 +25,7 @@ use paxos_actors::log::{
 use paxos_actors::{
     ClusterFile, Failure, NodeConfig, NodeHandle, NodeSettings, NodeStep, Observer, StartError,
 };
+use paxos_core::FrameworkVersion;
 use paxos_core::{Ballot, Election, MemberRole, NodeId, Random, Recovered, Time};
 use paxos_net::{Client, Entropy, Network};
 use tempfile::TempDir;
@@ -391,10 +392,10 @@ impl Machine {
         random: &mut Random,
     ) -> Result<Self, String> {
         let mut disk = MemoryDisk::new().shared();
-        let is_new = !spec.upgrades && spec.genesis.members.contains_key(&node);
-        let format = if is_new { log::format_for_new_cluster } else { log::format };
+        let format =
+            if spec.upgrades { FrameworkVersion::OLDEST_DATA } else { FrameworkVersion::LATEST };
         let identity = DataIdentity { cluster: CLUSTER, node, genesis: spec.genesis.clone(), role };
-        format(&mut disk, &identity).map_err(|error| error.to_string())?;
+        log::format(&mut disk, &identity, format).map_err(|error| error.to_string())?;
         let rate = if spec.drift { 500 + random.below(1001) } else { 1000 };
         let clock = RuntimeClock::new(trace.since(), rate);
         if spec.drift {

@@ -39,7 +39,7 @@ pub struct ClusterSpec {
     pub rejoin: fn(Surroundings, NodeConfig, WaitReport) -> Starting,
     /// Whether the service has a database. Each machine then has a real, temporary folder for it.
     pub has_database: bool,
-    /// Whether the cluster begins with the formats of release 056cc99, and upgrades itself.
+    /// Whether the data directories begin in the oldest format, which the first start raises.
     pub upgrades: bool,
     /// The shortest duration of a sync.
     pub sync_min: Duration,

@@ -73,8 +73,9 @@ impl Host {
         let mut disk = MemoryDisk::new().shared();
         let identity = DataIdentity { cluster: CLUSTER, node: me, genesis: genesis.clone(), role };
         // Node 2 keeps the frames of earlier releases.
-        let format = if me == NodeId(2) { log::format } else { log::format_for_new_cluster };
-        format(&mut disk, &identity).expect("a new disk has no faults");
+        let format =
+            if me == NodeId(2) { FrameworkVersion::OLDEST_DATA } else { FrameworkVersion::LATEST };
+        log::format(&mut disk, &identity, format).expect("a new disk has no faults");
         let durable = Recovered::default();
         Host {
             me,

@@ -1,7 +1,7 @@
 //! The fields of a replica's snapshot, for planted bugs and scenarios that change a state. If the
 //! format changes, decoding fails and the test panics.
 
-use paxos_core::service::keyed_replies::KeyedReplies;
+use paxos_core::legacy::keyed_replies::KeyedReplies;
 use paxos_core::{Ballot, Configurations, Replica, SessionId, Slot, Time, VersionEnvelope};
 use serde::{Deserialize, Serialize};
 

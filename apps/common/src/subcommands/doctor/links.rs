@@ -99,9 +99,6 @@ fn is_proven_without_loss(survey: &ClusterSurvey, node: NodeId) -> bool {
 
 /// The advice that makes a node the leader.
 fn move_leader(survey: &ClusterSurvey, NodeId(to): NodeId) -> String {
-    if survey.nodes.values().any(|node| node.has_old_program) {
-        return format!("run `leader transfer {to}`");
-    }
     let highest = survey.nodes.values().map(|node| node.network.priority).max().unwrap_or(0);
     match highest.checked_add(1) {
         Some(next) => {

@@ -17,7 +17,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use clap::Args;
 use paxos_actors::ClusterFile;
-use paxos_core::{FrameworkVersion, Membership, NodeId, StateMachine};
+use paxos_core::{Membership, NodeId, StateMachine};
 use paxos_net::Symptom;
 use paxos_net::client::{Client, ClientConfig, ClientError, ClusterHealth};
 use paxos_net::internal::PeerAnswers;
@@ -138,7 +138,7 @@ impl DoctorCommand {
         });
         problems.extend(findings.map(Problem::from));
         problems.extend(problems_of_cluster(by_node, membership.as_ref()));
-        problems.extend(answers.survey(cluster).iter().flat_map(problems_of_survey));
+        problems.extend(answers.survey().iter().flat_map(problems_of_survey));
         if let Some(membership) = membership {
             for line in formation::advice(membership, &versions.0, listed) {
                 output.message(format_args!("advice: {line}"));
@@ -238,27 +238,18 @@ impl DoctorCommand {
 }
 
 impl Answers {
-    fn survey(&self, cluster: &ClusterFile) -> Option<ClusterSurvey> {
+    fn survey(&self) -> Option<ClusterSurvey> {
         let membership = self.membership.clone()?;
         let mut nodes = BTreeMap::new();
         for report in self.by_node.values().filter_map(|answer| answer.report.as_ref().ok()) {
-            let mut node = match self.versions.network(report.node) {
-                Some(network) => SurveyedNode::new(report, network.clone()),
-                None if self.versions.of(report.node).is_some() => {
-                    SurveyedNode::of_old_program(report, &cluster.election, membership.lease)
-                }
-                None => continue,
-            };
+            let Some(network) = self.versions.network(report.node) else { continue };
+            let mut node = SurveyedNode::new(report, network.clone());
             if let Some(Ok(changes)) = self.changes.get(&report.node) {
                 node.changes.clone_from(changes);
             }
             nodes.insert(report.node, node);
         }
-        let versions = nodes.keys().filter_map(|node| self.versions.of(*node));
-        let has_switched = versions
-            .map(|versions| versions.cluster_framework)
-            .any(|version| version >= FrameworkVersion::V2);
-        Some(ClusterSurvey { nodes, membership, has_switched })
+        Some(ClusterSurvey { nodes, membership })
     }
 }
 

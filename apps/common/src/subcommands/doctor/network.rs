@@ -111,7 +111,7 @@ pub(super) fn explain(
 
 fn resolve(address: &str) -> Vec<SocketAddr> {
     let mut found: Vec<_> = address.to_socket_addrs().into_iter().flatten().collect();
-    // Earlier releases report IPv4 addresses as IPv6 ones.
+    // A name can resolve to an IPv4 address in the form of IPv6.
     for address in &mut found {
         address.set_ip(address.ip().to_canonical());
     }
@@ -148,7 +148,7 @@ fn probe(target: SocketAddr, limit: Duration) -> Host {
     if let Ok(host) = block_on(async { Ok(timeout(limit + ICMP_INTERVAL, answer).await?) }) {
         return host;
     }
-    // A node of an earlier release answers no probes.
+    // A firewall may drop the probes.
     if Udp.route_mtu(target).is_some_and(|mtu| mtu < required_mtu(target)) {
         return Host::SmallMtu;
     }

@@ -22,14 +22,10 @@ pub(super) fn tight_timers(survey: &ClusterSurvey) -> Vec<Problem> {
         {
             continue;
         }
-        let adapt = if node.has_old_program {
-            "upgrade its program"
-        } else {
-            "set `timers = \"adaptive\"` in its settings.toml"
-        };
         let text = format!(
-            "its timers are fixed, and {} is too short for a round trip of {} ms: {adapt}, or set \
-             `suspect_after = {}` in [election] of the cluster file on every node",
+            "its timers are fixed, and {} is too short for a round trip of {} ms: set \
+             `timers = \"adaptive\"` in its settings.toml, or set `suspect_after = {}` in \
+             [election] of the cluster file on every node",
             format_duration(election.suspect_after),
             link.base.as_millis(),
             quoted(survey.suitable_suspect_after())
@@ -45,9 +41,7 @@ pub(super) fn short_lease(survey: &ClusterSurvey) -> Option<Problem> {
     let distance = survey.quorum_distance(leader)?;
     let lease = node.network.lease.filter(|lease| !lease.is_zero() && *lease < 2 * distance)?;
     let suitable = format_duration(LeaseTuner::length_for(distance).max(2 * distance));
-    let advice = if !survey.has_switched {
-        "upgrade all nodes without `hold_upgrade`; the lease then follows the network".to_owned()
-    } else if !node.network.has_fixed_timers && !node.network.has_fixed_lease {
+    let advice = if !node.network.has_fixed_timers && !node.network.has_fixed_lease {
         return None;
     } else if node.network.has_fixed_timers || survey.membership.lease.is_zero() {
         format!("run `lease set {suitable}`")
@@ -66,7 +60,7 @@ pub(super) fn short_lease(survey: &ClusterSurvey) -> Option<Problem> {
 /// One problem for each node and setting that differs from the most common value.
 pub(super) fn differences(survey: &ClusterSurvey) -> Vec<Problem> {
     let mut by_key = BTreeMap::<String, BTreeMap<String, Vec<NodeId>>>::new();
-    for (id, node) in survey.nodes.iter().filter(|(_, node)| !node.has_old_program) {
+    for (id, node) in &survey.nodes {
         for (key, value) in compared(&node.network) {
             by_key.entry(key).or_default().entry(value).or_default().push(*id);
         }

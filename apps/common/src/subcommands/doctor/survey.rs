@@ -4,9 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use paxos_core::{
-    Ballot, ElectionOptions, LinkMeasurement, Measurements, Membership, NodeId, RoleKind,
-};
+use paxos_core::{Ballot, LinkMeasurement, Measurements, Membership, NodeId, RoleKind};
 use paxos_net::NetworkDetails;
 use paxos_net::protocol::{ChangeRecord, LinkReport, NodeReport};
 
@@ -14,16 +12,12 @@ use paxos_net::protocol::{ChangeRecord, LinkReport, NodeReport};
 pub(super) struct ClusterSurvey {
     pub nodes: BTreeMap<NodeId, SurveyedNode>,
     pub membership: Membership,
-    /// Whether the cluster runs a release in which the lease can change.
-    pub has_switched: bool,
 }
 
 /// What one node has reported.
 #[derive(Default)]
 pub(super) struct SurveyedNode {
     pub network: NetworkDetails,
-    /// Whether it runs release 056cc99, which has neither adaptive timers nor priorities.
-    pub has_old_program: bool,
     pub has_proposer: bool,
     pub leader: Option<Ballot>,
     /// The peers that it reaches at a loopback address.
@@ -43,28 +37,6 @@ impl SurveyedNode {
             clock_ms: report.clock_ms,
             ..SurveyedNode::default()
         }
-    }
-
-    /// The node reports no settings, so the cluster file of this machine takes their place. Its
-    /// round trips include waits for the processor, so those on loopback do not count.
-    pub(super) fn of_old_program(
-        report: &NodeReport,
-        election: &ElectionOptions,
-        lease: Duration,
-    ) -> Self {
-        let measure = |(peer, link): (&NodeId, &LinkReport)| {
-            let micros = link.rtt_us?;
-            if !link.up || is_loopback(link) {
-                return None;
-            }
-            Some((*peer, LinkMeasurement::of_round_trip(Duration::from_micros(micros))))
-        };
-        let mut network = NetworkDetails::default();
-        network.links = report.links.iter().filter_map(measure).collect();
-        network.election = election.clone();
-        network.has_fixed_timers = true;
-        network.lease = Some(lease);
-        SurveyedNode { has_old_program: true, ..SurveyedNode::new(report, network) }
     }
 }
 

@@ -33,7 +33,7 @@ fn survey(round_trips: [u32; 3]) -> ClusterSurvey {
         (NodeId(id), node)
     };
     let membership = Membership::of_voters((1..=3).map(|id| (NodeId(id), String::new()))).unwrap();
-    ClusterSurvey { nodes: (1..=3).map(node).collect(), membership, has_switched: true }
+    ClusterSurvey { nodes: (1..=3).map(node).collect(), membership }
 }
 
 impl ClusterSurvey {
@@ -166,8 +166,6 @@ fn a_short_lease_is_a_problem_if_it_cannot_grow() {
     let mut survey = survey([100; 3]);
     survey.node(1).network.has_fixed_lease = true;
     survey.assert_problems(&["run `lease set auto` or `lease set 300ms`"]);
-    survey.has_switched = false;
-    survey.assert_problems(&["upgrade all nodes"]);
     survey.node(1).network.lease = Some(Duration::ZERO);
     survey.assert_problems(&[]);
 }
@@ -181,8 +179,6 @@ fn a_node_with_other_settings_gets_the_common_values() {
         "unlike nodes 2, 3: set `spread = \"100ms\"` in [election] of its cluster file",
         "set `timers = \"adaptive\"` in its settings.toml",
     ]);
-    survey.node(1).has_old_program = true;
-    survey.assert_problems(&[]);
 }
 
 #[test]
@@ -203,8 +199,6 @@ fn a_setting_without_a_default_is_added_or_removed() {
 fn a_far_leader_is_badly_placed_unless_priorities_or_quorums_explain_it() {
     let mut far = survey([60, 60, 2]);
     far.assert_problems(&["node 2 would have 2 ms: set `priority = 1` in settings.toml of node 2"]);
-    far.node(3).has_old_program = true;
-    far.assert_problems(&["run `leader transfer 2`"]);
     far.membership.quorums = Quorums::flexible((1..=3).map(NodeId), 1, 3).unwrap();
     far.assert_problems(&[]);
     for preferred in [1, 2] {

@@ -249,7 +249,7 @@ impl RequestTable {
     }
 }
 
-/// A life is lost if its answer comes too late. Nodes of release 0.3.0 allow little time.
+/// A life is lost if its answer comes too late.
 fn has_time_for(now: Time, rejoin: &Pending, commit_time: Duration) -> Result<(), String> {
     if now.after(2 * commit_time) > rejoin.deadline {
         return Err("the cluster is too slow to answer within the time of the request".to_owned());

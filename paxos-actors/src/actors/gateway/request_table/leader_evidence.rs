@@ -19,8 +19,6 @@ pub(crate) struct LeaderEvidence {
     pub(crate) heartbeats: BTreeMap<NodeId, Heartbeat>,
     /// The last answer of each node in the survey of links, including that of this node.
     pub(crate) answers: BTreeMap<NodeId, SurveyAnswer>,
-    /// The peers that run a release without surveys.
-    pub(crate) old: BTreeSet<NodeId>,
     /// See [`NodeDetails::pace`](paxos_net::NodeDetails::pace).
     pub(crate) pace: Duration,
     /// The time for a message to the farthest peer, and for its next heartbeat.
@@ -41,11 +39,9 @@ impl LeaderEvidence {
         let mut evidence = ClusterEvidence::default();
         for (node, member) in &self.present().members {
             evidence.set_condition(*node, self.condition(*node, member.role, probe));
-            if !self.old.contains(node) {
-                let heard = self.answers.get(node).into_iter().flat_map(|answer| &answer.heard);
-                let recent = heard.filter(|(_, began)| **began >= since);
-                evidence.set_heard(*node, recent.map(|(peer, _)| *peer).collect());
-            }
+            let heard = self.answers.get(node).into_iter().flat_map(|answer| &answer.heard);
+            let recent = heard.filter(|(_, began)| **began >= since);
+            evidence.set_heard(*node, recent.map(|(peer, _)| *peer).collect());
         }
         evidence
     }

@@ -4,12 +4,10 @@ use std::fs::{self, DirBuilder, File};
 use std::io::{self, BufRead, BufReader, BufWriter, Write};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
 use bytes::Bytes;
-use paxos_core::{ClusterId, Configurations, FrameworkVersion, RestoreError, Slot};
+use paxos_core::{ClusterId, Configurations, RestoreError, Slot};
 
 use crate::config::start_error::StartError;
 use crate::database::error::reworded;
@@ -48,8 +46,8 @@ pub(crate) struct DatabaseFolder {
     data: PathBuf,
     cluster: ClusterId,
     opener: Opener,
-    /// Whether the node can go back to a release that reads only an outdated database.
-    stays_outdated: Arc<AtomicBool>,
+    /// Whether a new database is an outdated one. That holds only within a recovery.
+    stays_outdated: bool,
     own: OwnFiles,
 }
 
@@ -73,7 +71,7 @@ impl FreeSpace {
 
 impl DatabaseFolder {
     pub(crate) fn new(data: PathBuf, cluster: ClusterId, opener: Opener, own: OwnFiles) -> Self {
-        DatabaseFolder { data, cluster, opener, stays_outdated: Arc::default(), own }
+        DatabaseFolder { data, cluster, opener, stays_outdated: false, own }
     }
 
     /// The replica of the last commit, or of a newer export. The log must have all slots after it.
@@ -83,13 +81,40 @@ impl DatabaseFolder {
         snapshots: &mut Snapshots,
         genesis: Configurations,
         trimmed: Slot,
-        has_switched: bool,
+        stays_outdated: bool,
+    ) -> Result<BoxedReplica, StartError> {
+        let folder = DatabaseFolder { stays_outdated, ..self.clone() };
+        folder.open_newest(service, snapshots, genesis, trimmed)
+    }
+
+    /// Whether the database of a replica needs [`Self::convert_outdated`].
+    pub(crate) fn is_outdated(replica: &mut dyn AnyReplica) -> bool {
+        database_of(replica).usable().is_ok_and(|database| database.is_outdated())
+    }
+
+    /// Copies an outdated database into a new one, which replaces it.
+    pub(crate) fn convert_outdated(
+        &self,
+        service: &AnyService,
+        replica: &mut BoxedReplica,
+        genesis: Configurations,
+    ) -> Result<(), StartError> {
+        let converted = service.recover(Some(&replica.snapshot()), genesis)?;
+        self.convert(replica, converted)?;
+        Ok(self.watch_files(&mut **replica)?)
+    }
+
+    fn open_newest(
+        &self,
+        service: &AnyService,
+        snapshots: &mut Snapshots,
+        genesis: Configurations,
+        trimmed: Slot,
     ) -> Result<BoxedReplica, StartError> {
         let path = self.data.join(LIVE);
         if path.is_symlink() {
             return Err(DatabaseError::Linked { path }.into());
         }
-        self.stays_outdated.store(!has_switched, Ordering::Relaxed);
         let exported = snapshots.stored().last().map(|newest| newest.end);
         let completed = self.remove_temporary(exported).and_then(|()| self.complete_conversion());
         completed.map_err(|error| self.failed(error))?;
@@ -103,7 +128,7 @@ impl DatabaseFolder {
         database_of(&mut *replica).attach(database);
         if let Some(end) = exported {
             if end > replica.next() && end >= trimmed {
-                let imported = self.import_stored(service, snapshots, end, genesis.clone())?;
+                let imported = self.import_stored(service, snapshots, end, genesis)?;
                 self.replace(&mut replica, imported)?;
             } else {
                 self.discard(end);
@@ -116,15 +141,6 @@ impl DatabaseFolder {
                 remove(&path).map_err(|error| self.failed(error))?;
             }
             return Err(DatabaseError::Behind { path, next: replica.next(), trimmed }.into());
-        }
-        // A crash may have come between the switch and the new format of the directory.
-        let has_switched = has_switched || replica.framework_version() >= FrameworkVersion::V3;
-        self.stays_outdated.store(!has_switched, Ordering::Relaxed);
-        if has_switched
-            && database_of(&mut *replica).usable().is_ok_and(|database| database.is_outdated())
-        {
-            let converted = service.recover(Some(&replica.snapshot()), genesis)?;
-            self.convert(&mut replica, converted)?;
         }
         self.watch_files(&mut *replica)?;
         Ok(replica)
@@ -409,7 +425,7 @@ impl DatabaseFolder {
     /// Invariant: the names of the folder and its files are durable before a commit allows a trim.
     fn open(&self, path: &Path) -> io::Result<Opened> {
         DirBuilder::new().recursive(true).mode(0o700).create(path)?;
-        let opened = self.opener.open(path, self.stays_outdated.load(Ordering::Relaxed))?;
+        let opened = self.opener.open(path, self.stays_outdated)?;
         sync(path)?;
         sync(&self.data)?;
         Ok(opened)

@@ -4,8 +4,8 @@ use std::collections::VecDeque;
 use std::ops::RangeInclusive;
 use std::time::{Duration, Instant};
 
-use paxos_core::internal::{Descent, convert_value};
-use paxos_core::{FrameworkVersion, NodeId, Slot, Value};
+use paxos_core::internal::{Descent, is_stored_as};
+use paxos_core::{NodeId, Slot, Value};
 use paxos_net::client::{Client, ClientError, LogConnection};
 use paxos_net::internal::compare_history;
 use paxos_net::protocol::Refused;
@@ -131,7 +131,7 @@ impl<'a> LogSource<'a> {
             Some(Descent::Forks) => return Err(Miss::OtherHistory),
             Some(Descent::Unknown) | None => {}
         }
-        // The node runs release 0.3.0, or has not applied all these slots.
+        // The node has not applied all these slots, or its log has no lineage yet.
         if let Some((slot, last)) = &stored.last
             && let Some((values, _)) = node.read(*slot, self.patience).await?
         {
@@ -176,7 +176,7 @@ impl<'a> LogSource<'a> {
         }
         match misses.into_iter().next() {
             Some(Miss::Failed(ClientError::Refused(Refused::Unsupported))) => {
-                let text = "no node sends its log: that needs release 0.3.0 or later, and a state";
+                let text = "no node sends its log: a witness has none";
                 Err(Fault::new(Exit::Configuration, text).into())
             }
             Some(Miss::Failed(error)) => Err(error.into()),
@@ -193,11 +193,6 @@ pub(super) fn other_history(end: Slot) -> anyhow::Error {
          start on old disks: keep this folder, and follow into a new one"
     );
     Fault::new(Exit::Configuration, text).into()
-}
-
-/// Release 0.3.0 may have filled the folder, and has received converted values.
-fn is_stored_as(chosen: &Value, stored: &Value) -> bool {
-    chosen == stored || *convert_value(chosen, FrameworkVersion::V3) == *stored
 }
 
 impl From<ClientError> for Miss {

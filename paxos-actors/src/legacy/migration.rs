@@ -3,17 +3,18 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use paxos_core::FrameworkVersion;
 use paxos_core::{NodeId, Slot, StateMachine};
 use serde::Serialize;
 
 use super::error::MigrationError;
 use super::exchange::{Exchange, failed};
+use super::old_keys;
 use super::records::{self, ValueConverter};
 use super::service::MigratedService;
 use super::{identity, snapshot};
 use crate::config::cluster_file::ClusterFile;
 use crate::config::folders::{DATA, node_folder};
-use crate::config::old_keys;
 use crate::config::start_error::StartError;
 use crate::log::{
     self, DataIdentity, Directory, DirectoryLock, Disk, DiskOperation, FormatHeader, IDENTITY,
@@ -148,7 +149,7 @@ struct Conversion<'a> {
 impl Conversion<'_> {
     fn run(&self, options: LogOptions, allow_foreign_commands: bool) -> Result<(), MigrationError> {
         let mut disk = Directory::create(self.to)?;
-        log::format_for_new_cluster(&mut disk, &self.identity)?;
+        log::format(&mut disk, &self.identity, FrameworkVersion::LATEST)?;
         let covered = self.snapshots()?;
         let mut values = ValueConverter::new(self.service);
         let trimmed = self.log(options, &mut values)?;

@@ -1,17 +1,17 @@
 //! Replays a batch of release 24bdc03 by the rules of that release.
 
-use super::{Applied, Replica};
 use crate::base::ids::Slot;
 use crate::encoding::Encoding;
-use crate::extension::migrated::{MigratedBatch, MigratedOperation};
+use crate::legacy::migrated::{MigratedBatch, MigratedOperation};
 use crate::protocol::value::Batch;
 use crate::service::batch::{Undecodable, decode};
+use crate::service::replica::{Applied, Replica};
 use crate::service::sessions::Admission;
 use crate::service::state_machine::{Context, StateMachine};
 
 impl<S: StateMachine> Replica<S> {
     /// The result has no outcomes: the gateway that waited for them has stopped.
-    pub(super) fn run_migrated(
+    pub(crate) fn run_migrated(
         &mut self,
         slot: Slot,
         batch: &Batch,
