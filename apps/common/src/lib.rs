@@ -1,4 +1,4 @@
-//! A whole program for a replicated service. [`main`] gives it all operator commands, HTTP and a
+//! A whole program for a replicated service. [`main`] gives it all operator HTTP and a
 //! local cluster for development; [`Program`] adds options and subcommands.
 //!
 //! ```no_run

@@ -19,12 +19,8 @@ use crate::cli::exit::Exit;
 use crate::cli::options::declare_service;
 use crate::cli::output::Output;
 use crate::cli::{app, logging};
-use crate::subcommands::backup::{ExportCommand, StateConversion};
-use crate::subcommands::call::{RunCommand, RunQuery};
-use crate::subcommands::commands::{ClusterCommand, ExtendedCommand};
-use crate::subcommands::dev::DevCommand;
-use crate::subcommands::drops::DropsCommand;
-use crate::subcommands::man_pages::ManPagesCommand;
+use crate::subcommands::backup::StateConversion;
+use crate::subcommands::commands::{BuiltIn, print_completions};
 use crate::subcommands::node_setup::NodeSetup;
 use crate::subcommands::serve::ServeCommand;
 use crate::subcommands::versions::long_version;
@@ -34,46 +30,6 @@ Examples:
   {app} dev
   {app} status --cluster dev/cluster.toml
   {app} init --nodes h1:7400,h2:7400,h3:7400 --dir my-cluster";
-
-const DEV_EXAMPLES: &str = "\
-Examples:
-  {app} dev
-  {app} dev --dir my-cluster --port 9001
-  {app} dev --port 0 -o json";
-
-const COMMAND_EXAMPLES: &str = r#"Examples:
-  {app} command '{"Add":{"name":"ada"}}' --cluster dev/cluster.toml
-  {app} command '"Clear"' --idempotency-key clear-17
-  {app} command - < command.json"#;
-
-const QUERY_EXAMPLES: &str = r#"Examples:
-  {app} query '{"Get":{"name":"ada"}}' --cluster dev/cluster.toml
-  {app} query '"Count"' --read stale
-  {app} query -o json"#;
-
-const DROPS_EXAMPLES: &str = "\
-Examples:
-  {app} drops list --identity admin
-  {app} drops show 1742 --cluster my-cluster/cluster.toml --identity my-cluster/admin
-  {app} drops show 1742 --identity admin -o json";
-
-const EXPORT_EXAMPLES: &str = "\
-Examples:
-  {app} export out.sqlite --cluster my-cluster/cluster.toml --identity my-cluster/admin
-  {app} export out.sqlite --from my-backup
-  {app} export out.sqlite --from /var/backups/{app} --until 2027-01-05T14:30:00Z";
-
-const MAN_PAGES_EXAMPLES: &str = "\
-Examples:
-  {app} man-pages ~/.local/share/man/man1
-  {app} man-pages /usr/local/share/man/man1
-  {app} man-pages pages && man -l pages/{app}-serve.1";
-
-const CHECK_VARIABLES_EXAMPLES: &str = "\
-Examples:
-  {app} check-variables
-  {app} check-variables --log json
-  {app} check-variables && systemctl restart paxos-{app}";
 
 /// Runs a whole program for the service `S`. [`program()`] adds options and subcommands.
 ///
@@ -106,40 +62,6 @@ pub struct Program<S: StateMachine> {
 }
 
 type Serve = fn(&ServeCommand) -> anyhow::Result<Exit>;
-
-#[derive(Subcommand)]
-enum BuiltIn {
-    /// Run a cluster of three nodes on this machine, for development
-    ///
-    /// All nodes run in one process, and serve HTTP on loopback. Their data stays in a folder.
-    /// If a command fails, they restart until the cluster has dropped it.
-    #[command(after_help = DEV_EXAMPLES)]
-    Dev(DevCommand),
-    /// Run a command of the service, and print its reply as JSON
-    ///
-    /// The exit code is 0 if the command has run, even if its reply is an error of the service.
-    #[command(after_help = COMMAND_EXAMPLES)]
-    Command(RunCommand),
-    /// Run a query of the service, and print its answer as JSON
-    #[command(after_help = QUERY_EXAMPLES)]
-    Query(RunQuery),
-    #[command(flatten)]
-    Cluster(ClusterCommand),
-    #[command(flatten)]
-    Extended(ExtendedCommand),
-    /// Show the commands at which the replicas have failed; requires an administrator's certificate
-    #[command(after_help = DROPS_EXAMPLES)]
-    Drops(DropsCommand),
-    /// Write the state as a plain database file, with every acknowledged command
-    #[command(after_help = EXPORT_EXAMPLES)]
-    Export(ExportCommand),
-    /// Write a manual page for each command
-    #[command(after_help = MAN_PAGES_EXAMPLES)]
-    ManPages(ManPagesCommand),
-    /// Fail if a variable that begins with PAXOS_ is unknown, as every other command does
-    #[command(after_help = CHECK_VARIABLES_EXAMPLES)]
-    CheckVariables,
-}
 
 #[derive(Subcommand)]
 enum NoSubcommands {}
@@ -319,13 +241,7 @@ impl<S: StateMachine> Program<S> {
         output: &Output,
         line: &dyn Fn() -> Command,
     ) -> anyhow::Result<Exit> {
-        let level = match command {
-            BuiltIn::Cluster(command) => command.log_level(),
-            // `dev` reports each drop once. Its nodes would repeat all of them at each restart.
-            BuiltIn::Dev(_) => "info,paxos=warn,paxos_actors::drops=error,actix=warn,quinn=warn",
-            _ => "error",
-        };
-        logging::start(output, level);
+        logging::start(output, command.log_level());
         let preset = self.preset.clone();
         match command {
             BuiltIn::Dev(dev) if self.has_process_words && dev.wants_restarts()? => {
@@ -334,14 +250,25 @@ impl<S: StateMachine> Program<S> {
             BuiltIn::Dev(dev) => dev.run(preset, &self.nodes, output),
             BuiltIn::Command(command) => command.run::<S>(self.is_failure, output),
             BuiltIn::Query(query) => query.run::<S>(output),
-            BuiltIn::Cluster(ClusterCommand::Serve(command)) if let Some(serve) = self.serve => {
-                serve(command)
+            BuiltIn::Init(init) => init.run::<S>(preset, output),
+            BuiltIn::Serve(command) if let Some(serve) = self.serve => serve(command),
+            BuiltIn::Serve(serve) => serve.run_as(preset, &self.nodes),
+            BuiltIn::Status(status) => status.run(output),
+            BuiltIn::Dash(dash) => dash.run(),
+            BuiltIn::Doctor(doctor) => doctor.run::<S>(output),
+            BuiltIn::Members(members) => members.run(output),
+            BuiltIn::Certs(certs) => certs.run(output),
+            BuiltIn::Leader(leader) => leader.run(output),
+            BuiltIn::Snapshot(snapshot) => snapshot.run_as::<S>(output),
+            BuiltIn::Backup(backup) => backup.run_as::<S>(output),
+            BuiltIn::Restore(restore) => {
+                restore.run_with::<S>(preset, self.conversion.as_ref(), output)
             }
-            BuiltIn::Cluster(ClusterCommand::Restore(command)) => {
-                command.run_with::<S>(preset, self.conversion.as_ref(), output)
-            }
-            BuiltIn::Cluster(command) => command.run_as(preset, &self.nodes, output, line),
-            BuiltIn::Extended(command) => command.run::<S>(output),
+            BuiltIn::Log(log) => log.run_as::<S>(output),
+            BuiltIn::Completions { shell } => print_completions(*shell, line()),
+            BuiltIn::Migrate(migrate) => migrate.run::<S>(output),
+            BuiltIn::Lease(lease) => lease.run(output),
+            BuiltIn::Keys(keys) => keys.run(output),
             BuiltIn::Drops(command) => command.run(output),
             BuiltIn::Export(command) => command.run::<S>(output),
             BuiltIn::ManPages(command) => command.run(line()),

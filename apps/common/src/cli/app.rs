@@ -215,7 +215,7 @@ pub async fn poll<T>(limit: Duration, mut check: impl AsyncFnMut() -> Option<T>)
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::subcommands::commands::ClusterCommand;
+    use crate::subcommands::commands::BuiltIn;
 
     #[derive(Parser)]
     #[command(name = "tally")]
@@ -223,7 +223,7 @@ mod tests {
         #[command(flatten)]
         _output: crate::cli::output::Output,
         #[command(subcommand)]
-        _command: ClusterCommand,
+        _command: BuiltIn,
     }
 
     /// All commands without subcommands, at any depth.

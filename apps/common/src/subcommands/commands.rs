@@ -1,27 +1,26 @@
-//! The commands that all apps share, as one group.
+//! The subcommands of every program, with their help.
 
 use std::io::{self, Write};
 
-use clap::{Command, CommandFactory, Subcommand};
+use clap::{Command, Subcommand};
 use clap_complete::Shell;
-use paxos_actors::Preset;
-use paxos_actors::http::Routes;
-use paxos_core::StateMachine;
 
 use crate::cli::exit::Exit;
-use crate::cli::output::Output;
-use crate::subcommands::backup::{BackupCommand, RestoreCommand};
+use crate::subcommands::backup::{BackupCommand, ExportCommand, RestoreCommand};
+use crate::subcommands::call::{RunCommand, RunQuery};
 use crate::subcommands::certs::CertsCommand;
 use crate::subcommands::dash::DashCommand;
+use crate::subcommands::dev::DevCommand;
 use crate::subcommands::doctor::DoctorCommand;
+use crate::subcommands::drops::DropsCommand;
 use crate::subcommands::init::InitCommand;
 use crate::subcommands::keys::KeysCommand;
 use crate::subcommands::leader::LeaderCommand;
 use crate::subcommands::lease::LeaseCommand;
 use crate::subcommands::log::LogCommand;
+use crate::subcommands::man_pages::ManPagesCommand;
 use crate::subcommands::members::MembersCommand;
 use crate::subcommands::migrate::MigrateCommand;
-use crate::subcommands::node_setup::NodeSetup;
 use crate::subcommands::serve::ServeCommand;
 use crate::subcommands::snapshot::SnapshotCommand;
 use crate::subcommands::status::StatusCommand;
@@ -122,9 +121,63 @@ Examples:
   {app} completions zsh > _{app}
   {app} completions fish > ~/.config/fish/completions/{app}.fish";
 
-/// The commands that operate a cluster of any service. An app flattens them into its own commands.
-#[derive(Debug, Subcommand)]
-pub enum ClusterCommand {
+const DEV_EXAMPLES: &str = "\
+Examples:
+  {app} dev
+  {app} dev --dir my-cluster --port 9001
+  {app} dev --port 0 -o json";
+
+const COMMAND_EXAMPLES: &str = r#"Examples:
+  {app} command '{"Add":{"name":"ada"}}' --cluster dev/cluster.toml
+  {app} command '"Clear"' --idempotency-key clear-17
+  {app} command - < command.json"#;
+
+const QUERY_EXAMPLES: &str = r#"Examples:
+  {app} query '{"Get":{"name":"ada"}}' --cluster dev/cluster.toml
+  {app} query '"Count"' --read stale
+  {app} query -o json"#;
+
+const DROPS_EXAMPLES: &str = "\
+Examples:
+  {app} drops list --identity admin
+  {app} drops show 1742 --cluster my-cluster/cluster.toml --identity my-cluster/admin
+  {app} drops show 1742 --identity admin -o json";
+
+const EXPORT_EXAMPLES: &str = "\
+Examples:
+  {app} export out.sqlite --cluster my-cluster/cluster.toml --identity my-cluster/admin
+  {app} export out.sqlite --from my-backup
+  {app} export out.sqlite --from /var/backups/{app} --until 2027-01-05T14:30:00Z";
+
+const MAN_PAGES_EXAMPLES: &str = "\
+Examples:
+  {app} man-pages ~/.local/share/man/man1
+  {app} man-pages /usr/local/share/man/man1
+  {app} man-pages pages && man -l pages/{app}-serve.1";
+
+const CHECK_VARIABLES_EXAMPLES: &str = "\
+Examples:
+  {app} check-variables
+  {app} check-variables --log json
+  {app} check-variables && systemctl restart paxos-{app}";
+
+/// The subcommands of every program.
+#[derive(Subcommand)]
+pub(crate) enum BuiltIn {
+    /// Run a cluster of three nodes on this machine, for development
+    ///
+    /// All nodes run in one process, and serve HTTP on loopback. Their data stays in a folder.
+    /// If a command fails, they restart until the cluster has dropped it.
+    #[command(after_help = DEV_EXAMPLES)]
+    Dev(DevCommand),
+    /// Run a command of the service, and print its reply as JSON
+    ///
+    /// The exit code is 1 if the reply is an error of the service.
+    #[command(after_help = COMMAND_EXAMPLES)]
+    Command(RunCommand),
+    /// Run a query of the service, and print its answer as JSON
+    #[command(after_help = QUERY_EXAMPLES)]
+    Query(RunQuery),
     /// Create a new, empty cluster
     ///
     /// Run it once, while all hosts of PAXOS_PEERS wait with empty folders. It returns when the
@@ -204,66 +257,6 @@ pub enum ClusterCommand {
         /// The shell to generate the script for
         shell: Shell,
     },
-}
-
-impl ClusterCommand {
-    /// The default log level: `info` for a node, `error` for all other commands.
-    pub fn log_level(&self) -> &'static str {
-        if matches!(self, ClusterCommand::Serve(_)) { "info" } else { "error" }
-    }
-
-    /// Runs the command for the service `S`. `C` is the command line of the app, and `preset` has
-    /// the default settings of a new cluster. `routes` adds paths to the HTTP servers of its nodes.
-    ///
-    /// # Errors
-    /// The errors of the command.
-    pub fn run<S, C>(&self, preset: Preset, routes: Routes, output: &Output) -> anyhow::Result<Exit>
-    where
-        S: StateMachine + Unpin,
-        C: CommandFactory,
-    {
-        self.run_as::<S>(preset, &NodeSetup::with_routes(routes), output, &C::command)
-    }
-
-    /// Like [`ClusterCommand::run`]. `line` returns the command line of the app.
-    pub(crate) fn run_as<S: StateMachine>(
-        &self,
-        preset: Preset,
-        nodes: &NodeSetup<S>,
-        output: &Output,
-        line: &dyn Fn() -> Command,
-    ) -> anyhow::Result<Exit> {
-        match self {
-            ClusterCommand::Init(init) => init.run::<S>(preset, output),
-            ClusterCommand::Serve(serve) => serve.run_as(preset, nodes),
-            ClusterCommand::Status(status) => status.run(output),
-            ClusterCommand::Dash(dash) => dash.run(),
-            ClusterCommand::Doctor(doctor) => doctor.run::<S>(output),
-            ClusterCommand::Members(members) => members.run(output),
-            ClusterCommand::Certs(certs) => certs.run(output),
-            ClusterCommand::Leader(leader) => leader.run(output),
-            ClusterCommand::Snapshot(snapshot) => snapshot.run_as::<S>(output),
-            ClusterCommand::Backup(backup) => backup.run_as::<S>(output),
-            ClusterCommand::Restore(restore) => restore.run::<S>(preset, output),
-            ClusterCommand::Log(log) => log.run_as::<S>(output),
-            ClusterCommand::Completions { shell } => {
-                let mut command = line();
-                let name = command.get_name().to_owned();
-                let mut script = Vec::new();
-                clap_complete::generate(*shell, &mut command, name, &mut script);
-                io::stdout().write_all(&script)?;
-                Ok(Exit::Done)
-            }
-        }
-    }
-}
-
-/// Further commands for any service. An app flattens them beside [`ClusterCommand`], which cannot
-/// grow because programs match on all its variants. For `drops`, it adds a variant with
-/// [`DropsCommand`](crate::drops::DropsCommand).
-#[derive(Debug, Subcommand)]
-#[non_exhaustive]
-pub enum ExtendedCommand {
     /// Convert the data directory of a stopped node of the first release
     ///
     /// Stop all nodes, run this for each of them, and start them with this program. The old files
@@ -277,18 +270,37 @@ pub enum ExtendedCommand {
     /// Show or change the limits on idempotency keys
     #[command(after_help = KEYS_EXAMPLES)]
     Keys(KeysCommand),
+    /// Show the commands at which the replicas have failed; requires an administrator's certificate
+    #[command(after_help = DROPS_EXAMPLES)]
+    Drops(DropsCommand),
+    /// Write the state as a plain database file, with every acknowledged command
+    #[command(after_help = EXPORT_EXAMPLES)]
+    Export(ExportCommand),
+    /// Write a manual page for each command
+    #[command(after_help = MAN_PAGES_EXAMPLES)]
+    ManPages(ManPagesCommand),
+    /// Fail if a variable that begins with PAXOS_ is unknown, as every other command does
+    #[command(after_help = CHECK_VARIABLES_EXAMPLES)]
+    CheckVariables,
 }
 
-impl ExtendedCommand {
-    /// Runs the command for the service `S`.
-    ///
-    /// # Errors
-    /// The errors of the command.
-    pub fn run<S: StateMachine>(&self, output: &Output) -> anyhow::Result<Exit> {
+impl BuiltIn {
+    /// The default filter of the log.
+    pub(crate) fn log_level(&self) -> &'static str {
         match self {
-            ExtendedCommand::Migrate(migrate) => migrate.run::<S>(output),
-            ExtendedCommand::Lease(lease) => lease.run(output),
-            ExtendedCommand::Keys(keys) => keys.run(output),
+            BuiltIn::Serve(_) => "info",
+            // `dev` reports each drop once. Its nodes would repeat all of them at each restart.
+            BuiltIn::Dev(_) => "info,paxos=warn,paxos_actors::drops=error,actix=warn,quinn=warn",
+            _ => "error",
         }
     }
+}
+
+/// Prints the completion script for this command line.
+pub(crate) fn print_completions(shell: Shell, mut line: Command) -> anyhow::Result<Exit> {
+    let name = line.get_name().to_owned();
+    let mut script = Vec::new();
+    clap_complete::generate(shell, &mut line, name, &mut script);
+    io::stdout().write_all(&script)?;
+    Ok(Exit::Done)
 }

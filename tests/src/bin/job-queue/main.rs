@@ -5,38 +5,20 @@
 #[path = "../../../../paxos-actors/tests/nodes/own_service/fixtures/jobs.rs"]
 mod jobs;
 
+use std::env;
 use std::process::ExitCode;
 
-use clap::{Parser, Subcommand};
-use paxos_actors::http::Routes;
-use paxos_actors::{Context, Encoding, Preset, RestoreError, StateMachine};
-use paxos_app::commands::ClusterCommand;
-use paxos_app::drops::DropsCommand;
+use clap::Subcommand;
+use paxos_actors::{Context, Encoding, RestoreError, StateMachine};
 use paxos_app::exit::Exit;
 use paxos_app::options::Common;
 use paxos_app::output::Output;
-use paxos_app::{app, logging};
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::{Value, json};
 
 use crate::jobs::Jobs;
 
 type Command = jobs::Command<Value>;
-
-/// A job queue with the mistakes of a new user
-#[derive(Parser)]
-#[command(name = "job-queue")]
-struct CommandLine {
-    /// Run the corrected program
-    #[arg(long)]
-    corrected: bool,
-
-    #[command(flatten)]
-    output: Output,
-
-    #[command(subcommand)]
-    action: Action,
-}
 
 #[derive(Subcommand)]
 enum Action {
@@ -49,10 +31,6 @@ enum Action {
         #[command(flatten)]
         common: Common,
     },
-    #[command(flatten)]
-    Cluster(Box<ClusterCommand>),
-    /// Show the commands at which the replicas have failed
-    Drops(DropsCommand),
 }
 
 /// The first program.
@@ -133,22 +111,22 @@ impl StateMachine for CorrectedQueue {
     fn query(&self, (): ()) {}
 }
 
-fn main() -> ExitCode {
-    app::run(|CommandLine { corrected, output, action }| match action {
-        Action::Run { command, common } => common.with_client(async |client| {
+impl Action {
+    fn run(self, output: &Output) -> anyhow::Result<Exit> {
+        let Action::Run { command, common } = self;
+        common.with_client(async |client| {
             let reply = client.execute_as::<Queue>(&command).await?;
             output.result(reply, &json!({ "reply": reply }))?;
             Ok(Exit::Done)
-        }),
-        Action::Drops(command) => command.run(&output),
-        Action::Cluster(command) => {
-            logging::start(&output, command.log_level());
-            let run = if corrected {
-                ClusterCommand::run::<CorrectedQueue, CommandLine>
-            } else {
-                ClusterCommand::run::<Queue, CommandLine>
-            };
-            run(&command, Preset::default(), Routes::NONE, &output)
-        }
-    })
+        })
+    }
+}
+
+fn main() -> ExitCode {
+    let mut words: Vec<_> = env::args_os().collect();
+    if words.extract_if(.., |word| word == "--corrected").count() > 0 {
+        paxos_app::program::<CorrectedQueue>().run_from(words, Action::run)
+    } else {
+        paxos_app::program::<Queue>().run_with(Action::run)
+    }
 }
