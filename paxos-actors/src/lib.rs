@@ -135,8 +135,7 @@ pub mod election {
 /// For tests and tools that replace the surroundings of a node, observe it, or wrap a role.
 pub mod driver {
     pub use paxos_core::{
-        Effect, Envelope, ExtendedEffect, ExtendedInput, HostedRoles, Input, LocalMessage,
-        MemberRole, Message, Role, Status,
+        Effect, Envelope, HostedRoles, Input, LocalMessage, MemberRole, Message, Role, Status,
     };
 
     pub use crate::actors::gateway;

@@ -134,8 +134,7 @@ pub use {
     legacy::migrated,
     protocol::RoundId,
     protocol::effect::{
-        ElectionPhase, ExtendedEffect, ExtendedInput, LeaderChange, MembershipStatus, Persist,
-        Refusal,
+        Effect, ElectionPhase, Input, LeaderChange, MembershipStatus, Persist, Refusal,
     },
     protocol::local::{DiskCondition, LocalMessage, ReadLevel, Resignation, Restored},
     protocol::message::{

@@ -529,7 +529,6 @@ pub(crate) mod tests {
             },
             actors: ActorAddresses {
                 roles: BTreeMap::new(),
-                extended_roles: BTreeMap::new(),
                 log: nobody.clone().recipient(),
                 lease_store: nobody.clone().recipient(),
                 votes: nobody.clone().recipient(),

@@ -4,7 +4,7 @@
 use actix::{Actor, ActorContext, Context, Handler};
 use paxos_core::protocol::LogFetch;
 use paxos_core::upkeep::UpkeepInput;
-use paxos_core::{Effect, Envelope, ExtendedEffect, Input, Role, RoleKind};
+use paxos_core::{Effect, Envelope, Input, Role, RoleKind};
 
 use super::deadline::DeadlineTimer;
 use crate::log::LogReaderId;
@@ -15,7 +15,7 @@ use crate::runtime::messages::{
     ApplyInput, GatewayInput, LogInput, RoleInput, SnapshotInput, SnapshotRequest,
 };
 use crate::runtime::router::SharedRouter;
-use crate::runtime::upkeep::{ExtendedRoleInput, ForUpkeep, StoreLease};
+use crate::runtime::upkeep::{ForUpkeep, StoreLease};
 
 /// The name of this module in the log and in `RUST_LOG`.
 const LOG_TARGET: &str = "paxos_actors::role";
@@ -43,6 +43,7 @@ impl RoleActor {
         let mut for_state_machine = Vec::new();
         let mut for_gateway = Vec::new();
         let mut for_upkeep = Vec::new();
+        let mut vote_reads = Vec::new();
         for effect in self.effects.drain(..) {
             match &effect {
                 Effect::LeaderChanged(leader) => {
@@ -63,24 +64,18 @@ impl RoleActor {
                     self.router.send_to_snapshot_store(SnapshotInput::Effect(effect));
                 }
                 Effect::Alarm(why) => tracing::error!(target: LOG_TARGET, why, "alarm"),
-                _ => for_gateway.push(effect),
-            }
-        }
-        let mut vote_reads = Vec::new();
-        while let Some(effect) = self.role.poll_extended() {
-            match effect {
-                ExtendedEffect::StoreLease(lease) => {
+                Effect::StoreLease(lease) => {
                     self.router.actors.lease_store.do_send(StoreLease(lease))
                 }
-                ExtendedEffect::ReadLog(fetch) => self.read_log(fetch),
-                ExtendedEffect::ReadVotes(fetch) => vote_reads.push(ReadVotes(fetch)),
-                ExtendedEffect::Beat { punctual } => {
+                Effect::ReadLog(fetch) => read_log(&self.router, fetch),
+                Effect::ReadVotes(fetch) => vote_reads.push(ReadVotes(fetch)),
+                Effect::Beat { punctual } => {
                     self.router.upkeep.mailbox.do_send(ForUpkeep::Beat { punctual })
                 }
-                ExtendedEffect::Stamps { stamp, at } => {
+                Effect::Stamps { stamp, at } => {
                     self.router.upkeep.send(UpkeepInput::Stamps { stamp, at });
                 }
-                _ => {}
+                _ => for_gateway.push(effect),
             }
         }
         self.router.dispatch(sends);
@@ -102,18 +97,6 @@ impl RoleActor {
         }
     }
 
-    fn read_log(&self, fetch: LogFetch) {
-        let LogFetch { peer, first, values_max, bytes_max, .. } = fetch;
-        let reader = LogReaderId::Peer(peer);
-        let router = self.router.clone();
-        let answer = Box::new(move |values: SegmentValues| {
-            router.ask_snapshot_store(SnapshotRequest::UpdateOffer);
-            router.dispatch(values.map(|values| fetch.answer(values)));
-        });
-        let read = ReadSegments { reader, first, values_max, bytes_max, answer };
-        self.router.chosen_log.read_segments(read);
-    }
-
     fn arm(&mut self, context: &mut Context<Self>) {
         if let Some(deadline) = self.role.next_deadline() {
             self.timer.arm(deadline, &self.router.clock, context, Self::on_timer);
@@ -130,6 +113,18 @@ impl RoleActor {
         }
         self.arm(context);
     }
+}
+
+fn read_log(router: &SharedRouter, fetch: LogFetch) {
+    let LogFetch { peer, first, values_max, bytes_max, .. } = fetch;
+    let reader = LogReaderId::Peer(peer);
+    let sender = router.clone();
+    let answer = Box::new(move |values: SegmentValues| {
+        sender.ask_snapshot_store(SnapshotRequest::UpdateOffer);
+        sender.dispatch(values.map(|values| fetch.answer(values)));
+    });
+    let read = ReadSegments { reader, first, values_max, bytes_max, answer };
+    router.chosen_log.read_segments(read);
 }
 
 impl Actor for RoleActor {
@@ -163,6 +158,11 @@ impl Handler<RoleInput> for RoleActor {
                 self.perform();
                 self.arm(context);
             }
+            RoleInput::Input(input) => {
+                self.role.handle(self.router.clock.now(), input, &mut self.effects);
+                self.perform();
+                self.arm(context);
+            }
             RoleInput::Describe(mut status, answer) => {
                 self.role.describe(&mut status);
                 // The request may have been dropped.
@@ -170,16 +170,6 @@ impl Handler<RoleInput> for RoleActor {
             }
             RoleInput::Shutdown => context.stop(),
         }
-    }
-}
-
-impl Handler<ExtendedRoleInput> for RoleActor {
-    type Result = ();
-
-    fn handle(&mut self, ExtendedRoleInput(input): ExtendedRoleInput, context: &mut Context<Self>) {
-        self.role.handle_extended(self.router.clock.now(), &input, &mut self.effects);
-        self.perform();
-        self.arm(context);
     }
 }
 

@@ -6,18 +6,16 @@ use std::time::Duration;
 
 use actix::{Actor, ActorContext, Context, Handler, Recipient};
 use paxos_core::upkeep::{Paths, Readings, UpkeepEffect, UpkeepInput};
-use paxos_core::{
-    Effect, ExtendedEffect, ExtendedInput, Measurements, NodeId, RoleKind, Time, Upkeep,
-    format_duration,
-};
+use paxos_core::{Effect, Input, Measurements, NodeId, RoleKind, Time, Upkeep, format_duration};
 
 use super::deadline::DeadlineTimer;
 use super::role::MAILBOX;
 use crate::runtime::failure::Failure;
 use crate::runtime::messages::GatewayInput;
+use crate::runtime::messages::RoleInput;
 use crate::runtime::router::SharedRouter;
 use crate::runtime::stuck_call::StuckCall;
-use crate::runtime::upkeep::{ExtendedRoleInput, ForUpkeep, LinksMeasured, RaiseFormat};
+use crate::runtime::upkeep::{ForUpkeep, LinksMeasured, RaiseFormat};
 
 // The names of the duties in the log and in `RUST_LOG`.
 const BLOCKED_TARGET: &str = "paxos_actors::actors::gateway::oversight";
@@ -73,9 +71,9 @@ impl UpkeepActor {
     fn on_beat(&mut self, punctual: &[NodeId]) {
         let router = &self.router;
         if self.upkeep.status().leader.is_some_and(|ballot| ballot.node == router.me)
-            && let Some(proposer) = router.actors.extended_roles.get(&RoleKind::Proposer)
+            && let Some(proposer) = router.actors.roles.get(&RoleKind::Proposer)
         {
-            proposer.try_send(ExtendedRoleInput(Arc::new(ExtendedInput::Beat))).ok();
+            proposer.try_send(RoleInput::Input(Input::Beat)).ok();
         }
         if let Some(peers) = router.peers.get() {
             peers.links.set_punctual(punctual);
@@ -83,7 +81,7 @@ impl UpkeepActor {
         let now = router.clock.now();
         if self.beats_from <= now {
             self.beats_from = now.after(Measurements::INTERVAL * 4 / 5);
-            self.measure(ExtendedEffect::beat_timeout(Measurements::INTERVAL));
+            self.measure(Effect::beat_timeout(Measurements::INTERVAL));
         }
     }
 
@@ -159,15 +157,14 @@ impl UpkeepActor {
             UpkeepEffect::Send(peer, message) => peers.links.send_extended(peer, &message),
             UpkeepEffect::Local(message) => router.send_local(message),
             UpkeepEffect::Roles(input) => {
-                if let ExtendedInput::Lease(length) = input {
+                if let Input::Lease(length) = input {
                     tracing::info!(target: LEASE_TARGET, "leases last {}", format_duration(length));
                 }
                 router.send_to_roles(input);
             }
             UpkeepEffect::RolesIfIdle(input) => {
-                let input = Arc::new(input);
-                for role in router.actors.extended_roles.values() {
-                    role.try_send(ExtendedRoleInput(input.clone())).ok();
+                for role in router.actors.roles.values() {
+                    role.try_send(RoleInput::Input(input.clone())).ok();
                 }
             }
             UpkeepEffect::Leader(change) => {

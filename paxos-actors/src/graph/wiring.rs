@@ -285,11 +285,6 @@ impl Mailboxes {
         let apply = Addr::new(self.apply.sender());
         let actors = ActorAddresses {
             roles: roles.collect(),
-            extended_roles: self
-                .roles
-                .iter()
-                .map(|(kind, role)| (*kind, role.address().recipient()))
-                .collect(),
             log: self.log.address().recipient(),
             lease_store: self.log.address().recipient(),
             votes: self.log.address().recipient(),

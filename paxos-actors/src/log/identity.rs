@@ -51,7 +51,7 @@ pub struct DataIdentity {
 pub(crate) struct DirectoryState {
     /// The directory has the format of this version.
     pub(crate) version: FrameworkVersion,
-    /// See [`ExtendedEffect::StoreLease`](paxos_core::ExtendedEffect::StoreLease).
+    /// See [`Effect::StoreLease`](paxos_core::Effect::StoreLease).
     pub(crate) lease: Option<Duration>,
     /// Formats before that of [`FrameworkVersion::V3`] leave this out.
     pub(crate) ancestry: StoredAncestry,

@@ -38,8 +38,7 @@ pub struct Environment {
     pub observer: Option<Observer>,
     /// Returns the election role that the node runs. It gets the one that the cluster file
     /// configures. The default returns it unchanged. A policy of your own can wrap it: pass inputs
-    /// on to it, filter its effects, or report suspicions to it as an external detector does. Pass
-    /// on [`Role::handle_extended`] too: otherwise its timers are fixed and it knows no priorities.
+    /// on to it, filter its effects, or report suspicions to it as an external detector does.
     pub election: Box<dyn FnOnce(Election) -> Box<dyn Role>>,
 }
 

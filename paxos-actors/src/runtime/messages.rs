@@ -22,6 +22,8 @@ use tokio::sync::oneshot;
 pub enum RoleInput {
     /// Messages with their senders.
     Deliver(Vec<(NodeId, Message)>),
+    /// An input that is no message.
+    Input(paxos_core::Input),
     /// Add your part to the status of the node, and send it back.
     Describe(Status, oneshot::Sender<Status>),
     /// The node shuts down.

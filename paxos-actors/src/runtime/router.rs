@@ -12,8 +12,8 @@ use actix::Recipient;
 use futures_util::FutureExt;
 use paxos_core::upkeep::UpkeepInput;
 use paxos_core::{
-    Configurations, Envelope, ExtendedInput, LearnerMessage, LocalMessage, Membership,
-    MembershipStatus, Message, NodeId, RoleKind, Slot, Time, receivers,
+    Configurations, Envelope, Input, LearnerMessage, LocalMessage, Membership, MembershipStatus,
+    Message, NodeId, RoleKind, Slot, Time, receivers,
 };
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::sync::watch;
@@ -33,7 +33,7 @@ use crate::runtime::messages::{
 };
 use crate::runtime::peers::Peers;
 use crate::runtime::snapshot_status::{ExportStatus, SnapshotStatus};
-use crate::runtime::upkeep::{ExtendedRoleInput, ForUpkeep, StoreLease, UpkeepHandle};
+use crate::runtime::upkeep::{ForUpkeep, StoreLease, UpkeepHandle};
 
 /// Decoders are recursive. This is the stack of the main thread, which restores the state.
 pub(crate) const STACK_BYTES: usize = 8 << 20;
@@ -73,7 +73,6 @@ pub struct Router {
 pub(crate) struct ActorAddresses {
     /// The roles that this process hosts.
     pub(crate) roles: BTreeMap<RoleKind, Recipient<RoleInput>>,
-    pub(crate) extended_roles: BTreeMap<RoleKind, Recipient<ExtendedRoleInput>>,
     pub(crate) log: Recipient<LogInput>,
     pub(crate) lease_store: Recipient<StoreLease>,
     pub(crate) votes: Recipient<ReadVotes>,
@@ -170,10 +169,9 @@ impl Router {
     }
 
     /// Sends an input to every role.
-    pub(crate) fn send_to_roles(&self, input: ExtendedInput) {
-        let input = Arc::new(input);
-        for role in self.actors.extended_roles.values() {
-            role.do_send(ExtendedRoleInput(input.clone()));
+    pub(crate) fn send_to_roles(&self, input: Input) {
+        for role in self.actors.roles.values() {
+            role.do_send(RoleInput::Input(input.clone()));
         }
     }
 
@@ -293,7 +291,7 @@ impl Router {
             // Without a learner, the roles and the upkeep have no other source.
             Ok(true) if self.actors.state.is_none() => {
                 let newest = Configurations::genesis(status.configurations.newest().1.clone());
-                self.send_to_roles(ExtendedInput::Members(newest.clone()));
+                self.send_to_roles(Input::Members(newest.clone()));
                 let members = MembershipStatus { configurations: newest, settled: true };
                 self.upkeep.send(UpkeepInput::Members(members));
             }

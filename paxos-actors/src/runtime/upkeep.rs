@@ -8,7 +8,7 @@ use actix::{Message, Recipient};
 use parking_lot::Mutex;
 use paxos_core::internal::drop_status;
 use paxos_core::upkeep::{Paths, UpkeepInput, UpkeepStatus};
-use paxos_core::{ExtendedInput, FrameworkVersion, LinkMeasurement, NodeId, Time};
+use paxos_core::{FrameworkVersion, LinkMeasurement, NodeId, Time};
 use tokio::sync::watch;
 
 use crate::runtime::service::current_call::CurrentCall;
@@ -19,24 +19,19 @@ use crate::runtime::stuck_call::StuckCall;
 #[rtype(result = "()")]
 pub(crate) enum ForUpkeep {
     Input(UpkeepInput),
-    /// See [`ExtendedEffect::Beat`](paxos_core::ExtendedEffect::Beat).
+    /// See [`Effect::Beat`](paxos_core::Effect::Beat).
     Beat {
         punctual: Vec<NodeId>,
     },
     Shutdown,
 }
 
-/// To a role.
-#[derive(Message)]
-#[rtype(result = "()")]
-pub(crate) struct ExtendedRoleInput(pub(crate) Arc<ExtendedInput>);
-
 /// To the gateway, after each measurement of the links. With fixed timers it has no paths.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct LinksMeasured(pub(crate) Option<Box<Paths>>);
 
-/// To the log: see [`ExtendedEffect::StoreLease`](paxos_core::ExtendedEffect::StoreLease).
+/// To the log: see [`Effect::StoreLease`](paxos_core::Effect::StoreLease).
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct StoreLease(pub(crate) Duration);

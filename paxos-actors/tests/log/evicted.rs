@@ -4,9 +4,9 @@ use paxos_actors::internal::{EvictedLog, evicted_log, open_log, without_recovere
 use paxos_actors::log::{Inspection, Log, LogOptions};
 use paxos_core::internal::{VoteFetch, limit_votes};
 use paxos_core::{
-    Acceptor, AcceptorMessage, AcceptorOptions, Configurations, ExtendedEffect, ExtendedInput,
-    Learner, LearnerOptions, Message, ProposerMessage, Random, Record, Recovered, Restored, Role,
-    Slot, SnapshotSchedule, Time,
+    Acceptor, AcceptorMessage, AcceptorOptions, Configurations, Effect, Input, Learner,
+    LearnerOptions, Message, ProposerMessage, Random, Record, Recovered, Restored, Role, Slot,
+    SnapshotSchedule, Time,
 };
 
 use crate::support::{
@@ -41,10 +41,10 @@ fn prepare(recovered: &Recovered, first: Slot) -> VoteFetch {
     let options = AcceptorOptions { page_values: 3, ..AcceptorOptions::default() };
     let mut acceptor = Acceptor::recover(NODE, options, recovered, Time(0));
     let ballot = ballot(300);
-    acceptor.step(Time(1), ballot.node, AcceptorMessage::Prepare { ballot, first, given_up: None });
-    let Some(ExtendedEffect::ReadVotes(fetch)) = acceptor.poll_extended() else {
-        panic!("no read")
-    };
+    let prepare = Message::Acceptor(AcceptorMessage::Prepare { ballot, first, given_up: None });
+    let mut effects = Vec::new();
+    acceptor.handle(Time(1), Input::Message(ballot.node, prepare), &mut effects);
+    let Some(Effect::ReadVotes(fetch)) = effects.pop() else { panic!("no read") };
     fetch
 }
 
@@ -123,7 +123,7 @@ fn only_values_that_the_log_has_leave_memory() {
         schedule.add(slot, value, &genesis);
         evicted.evict_from(&mut schedule);
     }
-    learner.handle_extended(Time(0), &ExtendedInput::Logged(evicted.logged()), &mut Vec::new());
+    learner.handle(Time(0), Input::Logged(evicted.logged()), &mut Vec::new());
     assert_eq!(Vec::from_iter(learner.chosen(Slot::FIRST).map(|(slot, _)| slot.0)), [3, 5, 7]);
     let due = schedule.due().unwrap();
     assert_eq!(Vec::from_iter(due.iter().map(|(slot, _)| slot.0)), [1, 3, 5, 7, 9]);

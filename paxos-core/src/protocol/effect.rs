@@ -19,7 +19,8 @@ use crate::protocol::routing::{Envelope, Message};
 use crate::protocol::value::Value;
 use crate::protocol::vote_fetch::VoteFetch;
 
-/// A role as its driver sees it: it takes inputs, returns effects and has one deadline.
+/// A role as its driver sees it: it takes inputs, returns effects and has one deadline. A role that
+/// wraps another one passes on every input.
 ///
 /// **The rules for a driver:**
 ///
@@ -41,19 +42,6 @@ pub trait Role {
     /// Adds the state of this role to a status.
     fn describe(&self, status: &mut Status);
 
-    /// Like [`Role::handle`], for an input that every role of the node receives. Without these
-    /// inputs, a role keeps the timers of its options and the initial lease. A role that wraps
-    /// another one should pass them on. Default: ignores the input.
-    fn handle_extended(&mut self, now: Time, input: &ExtendedInput, out: &mut Vec<Effect>) {
-        let _ = (now, input, out);
-    }
-
-    /// Takes the next extended effect. The driver calls this after each input until it returns
-    /// `None`. Default: there are none.
-    fn poll_extended(&mut self) -> Option<ExtendedEffect> {
-        None
-    }
-
     /// The chosen values that the role has in memory from slot `first` on, and the first slot that
     /// it does not know to be chosen. Default: `None`, because only a learner has them.
     fn chosen_in_memory(&self, first: Slot) -> Option<(ChosenValues<'_>, Slot)> {
@@ -65,15 +53,20 @@ pub trait Role {
 /// The values of consecutive slots.
 pub type ChosenValues<'a> = Box<dyn Iterator<Item = &'a Value> + 'a>;
 
-/// The inputs that were added after [`Input`] was frozen.
+/// An input of a role. The driver passes a message to its receivers, a timeout to one role, and any
+/// other input to all roles of the node. Without those, a role keeps the timers of its options and
+/// the initial lease.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-#[non_exhaustive]
-pub enum ExtendedInput {
+pub enum Input {
+    /// A message and the node that sent it. For messages within a node, this is the node itself.
+    Message(NodeId, Message),
+    /// The deadline has come. An early call is harmless.
+    Timeout,
     /// The newest measurements of the links.
     Measured(Measurements),
     /// The length of leases according to the replica: [`crate::Replica::lease`].
     Lease(Duration),
-    /// The last [`ExtendedEffect::StoreLease`] is durable.
+    /// The last [`Effect::StoreLease`] is durable.
     LeaseStored,
     /// The priority of this node, or [`crate::ExtendedMessage::Priority`] of a peer.
     Priority {
@@ -92,7 +85,7 @@ pub enum ExtendedInput {
     /// The stored exports after which the disk has the whole log, oldest first. Peers can fetch
     /// them, but unlike [`LocalMessage::SnapshotsStored`] they keep no values in memory.
     Exports(Vec<Manifest>),
-    /// The election role has reported [`ExtendedEffect::Beat`]. Only the proposer needs it.
+    /// The election role has reported [`Effect::Beat`]. Only the proposer needs it.
     Beat,
     /// From now on, this node [announces](crate::ExtendedEntry::Announce) the date in each of its
     /// leaderships, and repeats a refused announcement. The proposer refuses commands that would
@@ -108,53 +101,6 @@ pub enum ExtendedInput {
     /// The learner may evict these values. Only for the drivers of this workspace.
     #[doc(hidden)]
     Logged(LoggedSlots),
-}
-
-/// The effects that were added after [`Effect`] was frozen.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-#[non_exhaustive]
-pub enum ExtendedEffect {
-    /// Replace the stored length of leases in one step, sync it, and answer with
-    /// [`ExtendedInput::LeaseStored`]. At each start, pass the stored length to
-    /// [`Acceptor::with_stored_lease`](crate::Acceptor::with_stored_lease).
-    StoreLease(Duration),
-    /// Read chosen values from the log on disk, and send [`LogFetch::answer`]. A busy driver may
-    /// drop it. Only a learner [`with_log_on_disk`](crate::Learner::with_log_on_disk) asks.
-    ReadLog(LogFetch),
-    /// This node has sent its heartbeats. Periodic work that is done now needs no wake-up and no
-    /// packet of its own. Only a role [`with_beat`](crate::Election::with_beat) reports it.
-    Beat {
-        /// The peers with punctual heartbeats. Until the next beat, they need no probes.
-        punctual: Vec<NodeId>,
-    },
-    /// The stamps of this leader continue from `stamp` at the local time `at`. Pass it on as
-    /// [`UpkeepInput::Stamps`](crate::upkeep::UpkeepInput::Stamps). Only a proposer that has got
-    /// an announcement of the date reports it.
-    Stamps {
-        /// The stamp of a batch that gets its slot at that time.
-        stamp: Time,
-        /// The time by the clock of the roles.
-        at: Time,
-    },
-    /// Answer a `Prepare` from the log on disk. Only the drivers of this workspace get it.
-    #[doc(hidden)]
-    ReadVotes(VoteFetch),
-}
-
-impl ExtendedEffect {
-    /// How long work with this interval waits for the next [`Beat`](Self::Beat).
-    pub fn beat_timeout(interval: Duration) -> Duration {
-        interval.saturating_add(interval / 5)
-    }
-}
-
-/// An input of a role.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub enum Input {
-    /// A message and the node that sent it. For messages within a node, this is the node itself.
-    Message(NodeId, Message),
-    /// The deadline has come. An early call is harmless.
-    Timeout,
 }
 
 /// An action that a role requests from its driver.
@@ -230,9 +176,39 @@ pub enum Effect {
     Alarm(String),
     /// The memberships have changed, or the newest one is settled.
     MembershipChanged(MembershipStatus),
+    /// Replace the stored length of leases in one step, sync it, and answer with
+    /// [`Input::LeaseStored`]. At each start, pass the stored length to
+    /// [`Acceptor::with_stored_lease`](crate::Acceptor::with_stored_lease).
+    StoreLease(Duration),
+    /// Read chosen values from the log on disk, and send [`LogFetch::answer`]. A busy driver may
+    /// drop it. Only a learner [`with_log_on_disk`](crate::Learner::with_log_on_disk) asks.
+    ReadLog(LogFetch),
+    /// This node has sent its heartbeats. Periodic work that is done now needs no wake-up and no
+    /// packet of its own. Only a role [`with_beat`](crate::Election::with_beat) reports it.
+    Beat {
+        /// The peers with punctual heartbeats. Until the next beat, they need no probes.
+        punctual: Vec<NodeId>,
+    },
+    /// The stamps of this leader continue from `stamp` at the local time `at`. Pass it on as
+    /// [`UpkeepInput::Stamps`](crate::upkeep::UpkeepInput::Stamps). Only a proposer that has got
+    /// an announcement of the date reports it.
+    Stamps {
+        /// The stamp of a batch that gets its slot at that time.
+        stamp: Time,
+        /// The time by the clock of the roles.
+        at: Time,
+    },
+    /// Answer a `Prepare` from the log on disk. Only the drivers of this workspace get it.
+    #[doc(hidden)]
+    ReadVotes(VoteFetch),
 }
 
 impl Effect {
+    /// How long work with this interval waits for the next [`Beat`](Self::Beat).
+    pub fn beat_timeout(interval: Duration) -> Duration {
+        interval.saturating_add(interval / 5)
+    }
+
     /// Sends a message to the roles of the same node.
     pub(crate) fn local(node: NodeId, message: LocalMessage) -> Effect {
         Effect::Send(Envelope::local(node, message))

@@ -298,6 +298,7 @@ impl Display for Input {
         match self {
             Input::Message(from, message) => write!(f, "from {from}: {message}"),
             Input::Timeout => f.write_str("timeout"),
+            other => write!(f, "{other:?}"),
         }
     }
 }
@@ -323,6 +324,11 @@ impl Display for Effect {
             Effect::LeaderChanged(change) => change.fmt(f),
             Effect::MembershipChanged(membership_status) => membership_status.fmt(f),
             Effect::Alarm(why) => write!(f, "alarm: {why}"),
+            Effect::StoreLease(length) => write!(f, "store lease of {} ms", length.as_millis()),
+            Effect::ReadLog(fetch) => write!(f, "read log for {} from {}", fetch.peer, fetch.first),
+            Effect::Beat { .. } => f.write_str("beat"),
+            Effect::Stamps { stamp, at } => write!(f, "stamp {} at {}", stamp.0, at.0),
+            Effect::ReadVotes(fetch) => write!(f, "read votes for {}", fetch.ballot),
         }
     }
 }

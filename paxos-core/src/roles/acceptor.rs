@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::base::ids::{Ballot, NodeId, Slot, Time};
 use crate::base::life::Life;
 use crate::cluster::status::Status;
-use crate::protocol::effect::{Effect, ExtendedEffect, ExtendedInput, Input, Persist, Role};
+use crate::protocol::effect::{Effect, Input, Persist, Role};
 use crate::protocol::local::LocalMessage;
 use crate::protocol::message::{
     AcceptedValue, AcceptorMessage, LearnerMessage, Promise, ProposerMessage,
@@ -156,7 +156,7 @@ impl Acceptor {
     }
 
     /// The same acceptor, just recovered at `now`, on a node that has performed an
-    /// [`ExtendedEffect::StoreLease`] in an earlier run.
+    /// [`Effect::StoreLease`] in an earlier run.
     #[must_use]
     pub fn with_stored_lease(mut self, length: Duration, now: Time) -> Self {
         self.lease = GrantedLease::at_start(length, now);
@@ -344,7 +344,8 @@ impl Role for Acceptor {
                 };
                 self.step(now, ballot.node, AcceptorMessage::Prepare { ballot, first, given_up })
             }
-            Input::Message(..) | Input::Timeout => return,
+            Input::LeaseStored => return self.lease.on_stored(),
+            _ => return,
         };
         match answer {
             AcceptorReply::After(persist) => out.push(Effect::Persist(persist)),
@@ -355,17 +356,8 @@ impl Role for Acceptor {
             let ballot = self.promised;
             out.push(Effect::local(self.me, LocalMessage::BallotPromised { ballot }));
         }
-    }
-
-    fn handle_extended(&mut self, _: Time, input: &ExtendedInput, _: &mut Vec<Effect>) {
-        if *input == ExtendedInput::LeaseStored {
-            self.lease.on_stored();
-        }
-    }
-
-    fn poll_extended(&mut self) -> Option<ExtendedEffect> {
-        let read = self.fetch.take().map(ExtendedEffect::ReadVotes);
-        read.or_else(|| self.lease.take_request().map(ExtendedEffect::StoreLease))
+        out.extend(self.fetch.take().map(Effect::ReadVotes));
+        out.extend(self.lease.take_request().map(Effect::StoreLease));
     }
 
     fn next_deadline(&self) -> Option<Time> {

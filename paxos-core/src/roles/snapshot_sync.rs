@@ -21,7 +21,7 @@ use crate::base::ids::Manifest;
 use crate::base::ids::{NodeId, Slot, Time};
 use crate::cluster::measurements::{LinkMeasurement, Measurements};
 use crate::cluster::status::Status;
-use crate::protocol::effect::{Effect, ExtendedInput, Input, Role};
+use crate::protocol::effect::{Effect, Input, Role};
 use crate::protocol::local::LocalMessage;
 use crate::protocol::message::SnapshotMessage;
 use crate::protocol::routing::{Envelope, Message};
@@ -109,7 +109,7 @@ pub struct SnapshotSync {
     measured: Measurements,
     #[serde(default)]
     exports_on_demand: bool,
-    /// See [`ExtendedInput::Exports`].
+    /// See [`Input::Exports`].
     #[serde(default)]
     exports: Vec<Manifest>,
     /// The peers that do not have the rest of `partial`, and since when that is known.
@@ -482,16 +482,11 @@ impl Role for SnapshotSync {
                 _ => {}
             },
             Input::Message(..) | Input::Timeout => {}
+            Input::Measured(measured) => return self.on_measured(now, &measured),
+            Input::Exports(exports) => return self.on_exports(&exports),
+            _ => return,
         }
         self.on_time(now, out);
-    }
-
-    fn handle_extended(&mut self, now: Time, input: &ExtendedInput, _: &mut Vec<Effect>) {
-        match input {
-            ExtendedInput::Measured(measured) => self.on_measured(now, measured),
-            ExtendedInput::Exports(exports) => self.on_exports(exports),
-            _ => {}
-        }
     }
 
     fn next_deadline(&self) -> Option<Time> {

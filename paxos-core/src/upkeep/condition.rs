@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::routing::{Readings, UpkeepEffect};
 use crate::base::ids::Time;
-use crate::protocol::effect::ExtendedInput;
+use crate::protocol::effect::Input;
 use crate::protocol::local::{DiskCondition, LocalMessage};
 
 /// By default, a call into the service counts as blocked after this time without progress.
@@ -66,7 +66,7 @@ impl Condition {
         // In these cases too, the node completes no commands and another one should lead.
         let is_stuck = readings.has_stopped || self.is_blocked() || self.awaits_slot;
         if std::mem::replace(&mut self.is_replica_stuck, is_stuck) != is_stuck {
-            out.push(UpkeepEffect::Roles(ExtendedInput::ReplicaStuck(is_stuck)));
+            out.push(UpkeepEffect::Roles(Input::ReplicaStuck(is_stuck)));
         }
         let condition = match self.disk {
             _ if readings.has_stopped => DiskCondition::Stalled,

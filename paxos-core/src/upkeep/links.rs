@@ -5,7 +5,7 @@ use super::routing::{Duty, Paths, Readings, UpkeepEffect};
 use crate::base::version::FrameworkVersion;
 use crate::cluster::measurements::{LinkMeasurement, Measurements};
 use crate::extension::{ExtendedEntry, ExtendedMessage};
-use crate::protocol::effect::ExtendedInput;
+use crate::protocol::effect::Input;
 
 impl Upkeep {
     pub(super) fn on_measured(
@@ -28,7 +28,7 @@ impl Upkeep {
                 slowest: measured.slowest(quorums.acceptors().chain(leader)),
                 minority: (!reaches_quorum).then_some(reached),
             })));
-            out.push(UpkeepEffect::RolesIfIdle(ExtendedInput::Measured(measured.clone())));
+            out.push(UpkeepEffect::RolesIfIdle(Input::Measured(measured.clone())));
             self.tune_lease(readings, quorum, out);
         }
         self.status.links = measured;
@@ -45,7 +45,7 @@ impl Upkeep {
     /// Tells the roles and all peers how much this node is preferred as leader.
     pub(super) fn report_priority(&self, out: &mut Vec<UpkeepEffect>) {
         let reaches_quorum = self.reaches_quorum;
-        let input = ExtendedInput::Priority {
+        let input = Input::Priority {
             node: self.options.me,
             priority: self.options.priority,
             reaches_quorum,
@@ -64,7 +64,7 @@ impl Upkeep {
         let Some(replica) = self.status.replica else { return };
         let length = replica.lease.length.unwrap_or(self.options.initial_lease);
         if std::mem::replace(&mut self.status.lease, length) != length {
-            out.push(UpkeepEffect::Roles(ExtendedInput::Lease(length)));
+            out.push(UpkeepEffect::Roles(Input::Lease(length)));
         }
     }
 

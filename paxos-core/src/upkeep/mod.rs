@@ -45,7 +45,7 @@ use crate::cluster::formation::refuses_clients;
 use crate::extension::ExtendedMessage;
 use crate::extension::announcement::ServiceTypes;
 use crate::extension::drops::DropEntry;
-use crate::protocol::effect::{ExtendedInput, LeaderChange, MembershipStatus};
+use crate::protocol::effect::{Input, LeaderChange, MembershipStatus};
 use crate::protocol::local::{DiskCondition, LocalMessage};
 use crate::service::snapshot_schedule::Turn;
 
@@ -127,7 +127,7 @@ pub struct Upkeep {
     /// When this leadership proposes an empty batch, if it still needs one.
     first_batch_at: Option<Time>,
     report_at: Time,
-    /// Whether [`ExtendedInput::AnnouncesDates`] was sent to the roles.
+    /// Whether [`Input::AnnouncesDates`] was sent to the roles.
     announces_dates: bool,
     /// When a refused announcement is repeated.
     retry_at: Option<Time>,
@@ -250,7 +250,7 @@ impl Upkeep {
             UpkeepInput::Disk(condition) => {
                 self.condition.disk = condition;
                 let is_stalled = condition == DiskCondition::Stalled;
-                out.push(UpkeepEffect::Roles(ExtendedInput::LogStalled(is_stalled)));
+                out.push(UpkeepEffect::Roles(Input::LogStalled(is_stalled)));
             }
             UpkeepInput::Drops(output) => self.relay(readings, output, out),
             UpkeepInput::FormatStored(version) => self.status.stored = version,
@@ -274,7 +274,7 @@ impl Upkeep {
                 self.list_alarms();
             }
             ExtendedMessage::Priority { priority, reaches_quorum } => {
-                let input = ExtendedInput::Priority { node: from, priority, reaches_quorum };
+                let input = Input::Priority { node: from, priority, reaches_quorum };
                 out.push(UpkeepEffect::RolesIfIdle(input));
             }
             ExtendedMessage::AskVersions { .. } | ExtendedMessage::Versions { .. } => {
@@ -351,7 +351,7 @@ impl Upkeep {
             return;
         }
         if !std::mem::replace(&mut self.announces_dates, true) {
-            out.push(UpkeepEffect::Roles(ExtendedInput::AnnouncesDates));
+            out.push(UpkeepEffect::Roles(Input::AnnouncesDates));
         }
         let Some(ballot) = self.proposes_under(readings) else { return };
         if self.is_forming() || self.awaits_dates(readings.now) {

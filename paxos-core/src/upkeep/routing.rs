@@ -4,7 +4,7 @@
 //! | from | what | to |
 //! |---|---|---|
 //! | a role | an effect for which [`UpkeepInput::of_effect`] succeeds | upkeep |
-//! | the proposer | [`ExtendedEffect::Stamps`](crate::ExtendedEffect::Stamps) | upkeep |
+//! | the proposer | [`Effect::Stamps`](crate::Effect::Stamps) | upkeep |
 //! | a peer | an extended message, except for the following ones | upkeep |
 //! | a peer | [`ExtendedMessage::History`] | the fork check, at once |
 //! | a peer | [`ExtendedMessage::Members`] | the links; on a witness also election and upkeep |
@@ -26,7 +26,7 @@ use crate::drops::output::DropOutput;
 use crate::extension::ExtendedMessage;
 use crate::extension::digests::StateDigest;
 use crate::extension::key_limits::KeyUsage;
-use crate::protocol::effect::{Effect, ExtendedInput, LeaderChange, MembershipStatus};
+use crate::protocol::effect::{Effect, Input, LeaderChange, MembershipStatus};
 use crate::protocol::local::{DiskCondition, LocalMessage};
 use crate::protocol::value::Proposal;
 use crate::upkeep::divergence::Divergence;
@@ -86,7 +86,7 @@ pub enum UpkeepInput {
     FormatStored(FrameworkVersion),
     /// The proposer has given this slot to an announcement of the date.
     Announced(Slot),
-    /// See [`ExtendedEffect::Stamps`](crate::ExtendedEffect::Stamps).
+    /// See [`Effect::Stamps`](crate::Effect::Stamps).
     Stamps {
         /// The stamp of a batch that gets its slot at that time.
         stamp: Time,
@@ -140,9 +140,9 @@ pub enum UpkeepEffect {
     /// To the roles that [`receivers`](crate::receivers) names.
     Local(LocalMessage),
     /// To every role.
-    Roles(ExtendedInput),
+    Roles(Input),
     /// To every role that has room for it. A newer input of the same kind follows soon.
-    RolesIfIdle(ExtendedInput),
+    RolesIfIdle(Input),
     /// To the gateway. A new leader has already proposed what must precede its first command.
     Leader(LeaderChange),
     /// To the gateway.

@@ -2,10 +2,7 @@
 
 use std::time::Duration;
 
-use paxos_core::{
-    AcceptorMessage, Ballot, Effect, Election, ElectionMessage, ElectionOptions, ExtendedEffect,
-    ExtendedInput, Heartbeat, Input, LocalMessage, Message, NodeId, ProposerOptions, Role, Time,
-};
+use paxos_core::{AcceptorMessage, Ballot, Effect, Election, ElectionMessage, ElectionOptions, Input, Heartbeat, LocalMessage, Message, NodeId, ProposerOptions, Role, Time};
 
 use crate::support::{advance, genesis, leader, receive};
 
@@ -14,7 +11,7 @@ const ME: NodeId = NodeId(1);
 #[test]
 fn a_peer_is_punctual_until_its_next_heartbeat_is_late() {
     let options = ElectionOptions::default();
-    let late = ExtendedEffect::beat_timeout(options.heartbeat_interval);
+    let late = Effect::beat_timeout(options.heartbeat_interval);
     let tick = Duration::from_micros(1);
     for (silence, is_punctual) in [(late - tick, true), (late, false), (late + tick, false)] {
         let mut role = Election::new(ME, 1, options.clone(), genesis(), 1, Time(0)).with_beat();
@@ -22,9 +19,10 @@ fn a_peer_is_punctual_until_its_next_heartbeat_is_late() {
         receive(&mut role, 0, ME.0, Message::Local(LocalMessage::Elected { ballot }));
         let heartbeat = Heartbeat { sequence: 1, leader: Some(ballot), ..Heartbeat::default() };
         receive(&mut role, 0, 2, Message::Election(ElectionMessage::Heartbeat(heartbeat)));
-        role.handle(Time(0).after(silence), Input::Timeout, &mut Vec::new());
+        let mut effects = Vec::new();
+        role.handle(Time(0).after(silence), Input::Timeout, &mut effects);
         let punctual = Vec::from_iter(is_punctual.then_some(NodeId(2)));
-        assert_eq!(role.poll_extended(), Some(ExtendedEffect::Beat { punctual }), "{silence:?}");
+        assert_eq!(effects.pop(), Some(Effect::Beat { punctual }), "{silence:?}");
     }
 }
 
@@ -40,7 +38,7 @@ fn a_beat_starts_a_round_only_after_the_pause_of_a_transfer() {
     receive(&mut leader, 40, ME.0, Message::Local(pause));
     for (now, confirms) in [(49, false), (50, true)] {
         let mut effects = Vec::new();
-        leader.handle_extended(Time(now), &ExtendedInput::Beat, &mut effects);
+        leader.handle(Time(now), Input::Beat, &mut effects);
         assert_eq!(effects.iter().any(is_confirm), confirms, "{now}: {effects:?}");
     }
 }

@@ -1,9 +1,6 @@
 //! Snapshot transfers between nodes that export their databases on demand.
 
-use paxos_core::{
-    Effect, Envelope, ExtendedInput, Input, LocalMessage, Manifest, Message, NodeId, Role, Slot,
-    SnapshotMessage, SnapshotSync, SnapshotSyncOptions, Time,
-};
+use paxos_core::{Effect, Envelope, Input, LocalMessage, Manifest, Message, NodeId, Role, Slot, SnapshotMessage, SnapshotSync, SnapshotSyncOptions, Time};
 
 const EXPORT: Manifest = Manifest { end: Slot(50), bytes: 1000, crc32c: 7 };
 
@@ -139,7 +136,7 @@ fn a_removed_export_is_made_again_without_a_further_commit() {
     let commit = Manifest::unexported(EXPORT.end);
     for (exports, expected) in [(vec![EXPORT], EXPORT), (Vec::new(), commit)] {
         local(&mut sender, 0, LocalMessage::SnapshotsStored { snapshots: vec![expected.clone()] });
-        sender.handle_extended(Time(0), &ExtendedInput::Exports(exports), &mut Vec::new());
+        sender.handle(Time(0), Input::Exports(exports), &mut Vec::new());
         let answer = deliver(offer(&mut node(3, Vec::new()), 1), &mut sender, 0);
         assert_eq!(read(&answer), Some((expected, 0)));
     }

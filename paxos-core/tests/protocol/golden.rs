@@ -12,12 +12,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{env, fs};
 
-use paxos_core::{
-    Acceptor, AcceptorOptions, Configurations, Election, ElectionOptions, ElectionPolicy,
-    ExtendedInput, Input, Learner, LearnerOptions, MemberRole, Membership, NodeId, Proposer,
-    ProposerOptions, Quorums, Recovered, Restored, Role, SnapshotSync, SnapshotSyncOptions, Status,
-    Time, parse_duration,
-};
+use paxos_core::{Acceptor, AcceptorOptions, Configurations, Election, ElectionOptions, ElectionPolicy, Input, Learner, LearnerOptions, MemberRole, Membership, NodeId, Proposer, ProposerOptions, Quorums, Recovered, Restored, Role, SnapshotSync, SnapshotSyncOptions, Status, Time, parse_duration};
 use script::Words;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -166,8 +161,8 @@ impl Runner {
                 self.role.handle(self.now, message, &mut effects);
             }
             "lease" => {
-                let lease = ExtendedInput::Lease(Duration::from_millis(words.number()));
-                self.role.handle_extended(self.now, &lease, &mut effects);
+                let lease = Input::Lease(Duration::from_millis(words.number()));
+                self.role.handle(self.now, lease, &mut effects);
             }
             other => panic!("no input begins with {other}"),
         }

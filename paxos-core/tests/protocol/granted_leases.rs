@@ -3,10 +3,7 @@
 use std::time::Duration;
 
 use paxos_core::roles::acceptor::{AcceptorReply, Unsynced};
-use paxos_core::{
-    Acceptor, AcceptorMessage, AcceptorOptions, Ballot, Effect, ExtendedEffect, ExtendedInput,
-    Input, Message, NodeId, ProposerMessage, Recovered, Role, RoundId, Slot, Time, Value,
-};
+use paxos_core::{Acceptor, AcceptorMessage, AcceptorOptions, Ballot, Effect, Input, Message, NodeId, ProposerMessage, Recovered, Role, RoundId, Slot, Time, Value};
 
 const HOLDER: Ballot = Ballot { round: 1, node: NodeId(2), incarnation: 1 };
 const RIVAL: Ballot = Ballot { round: 2, node: NodeId(3), incarnation: 1 };
@@ -64,10 +61,12 @@ fn after_a_start_an_acceptor_is_silent_for_the_stored_length() {
 fn a_longer_lease_is_granted_only_once_its_length_is_stored() {
     let mut acceptor = Acceptor::new(NodeId(1));
     let length = Duration::from_millis(700);
-    assert!(!grants(&mut acceptor, RoundId::new(1, Some(length))));
-    assert_eq!(acceptor.poll_extended(), Some(ExtendedEffect::StoreLease(length)));
-    acceptor.handle_extended(Time(1), &ExtendedInput::Beat, &mut Vec::new());
+    let confirm = AcceptorMessage::Confirm { ballot: HOLDER, round: RoundId::new(1, Some(length)).0 };
+    let mut effects = Vec::new();
+    acceptor.handle(Time(1), Input::Message(HOLDER.node, Message::Acceptor(confirm)), &mut effects);
+    assert_eq!(effects.pop(), Some(Effect::StoreLease(length)));
+    acceptor.handle(Time(1), Input::Beat, &mut Vec::new());
     assert!(!grants(&mut acceptor, RoundId::new(2, Some(length))));
-    acceptor.handle_extended(Time(1), &ExtendedInput::LeaseStored, &mut Vec::new());
+    acceptor.handle(Time(1), Input::LeaseStored, &mut Vec::new());
     assert!(grants(&mut acceptor, RoundId::new(3, Some(length))));
 }

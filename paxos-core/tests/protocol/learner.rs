@@ -3,11 +3,7 @@
 use std::time::Duration;
 
 use paxos_core::internal::{LoggedSlots, untrimmed_slots};
-use paxos_core::{
-    AcceptorMessage, Ballot, Configurations, Effect, ElectionMessage, ExtendedInput, Heartbeat,
-    Input, Learner, LearnerMessage, LearnerOptions, LocalMessage, Member, MemberRole, Message,
-    NodeId, Record, Recovered, Restored, Role, Slot, Status, Time, Value,
-};
+use paxos_core::{AcceptorMessage, Ballot, Configurations, Effect, ElectionMessage, Input, Heartbeat, Learner, LearnerMessage, LearnerOptions, LocalMessage, Member, MemberRole, Message, NodeId, Record, Recovered, Restored, Role, Slot, Status, Time, Value};
 
 use crate::support::{receive, voters};
 use crate::values::batch;
@@ -481,7 +477,7 @@ fn only_old_values_that_the_log_has_are_evicted() {
     for slot in [1, 3, 4] {
         logged.insert(Slot(slot));
     }
-    learner.handle_extended(Time(0), &ExtendedInput::Logged(logged), &mut Vec::new());
+    learner.handle(Time(0), Input::Logged(logged), &mut Vec::new());
     let is_kept = |slot: &Slot| learner.chosen(*slot).any(|(kept, _)| kept == *slot);
     assert_eq!((1..5).map(Slot).filter(is_kept).collect::<Vec<_>>(), [Slot(2), Slot(4)]);
     assert_eq!(untrimmed_slots(&learner), 4);

@@ -3,12 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use paxos_core::{
-    AcceptorMessage, Ballot, Detector, DetectorChoice, Effect, Election, ElectionMessage,
-    ElectionOptions, ExtendedInput, Heartbeat, Input, Learner, LearnerMessage, LinkMeasurement,
-    LocalMessage, Manifest, Measurements, Message, NodeId, Quorums, Role, Slot, SnapshotMessage,
-    SnapshotSync, SnapshotSyncOptions, Time, Value,
-};
+use paxos_core::{AcceptorMessage, Ballot, Detector, DetectorChoice, Effect, Election, ElectionMessage, ElectionOptions, Input, Heartbeat, Learner, LearnerMessage, LinkMeasurement, LocalMessage, Manifest, Measurements, Message, NodeId, Quorums, Role, Slot, SnapshotMessage, SnapshotSync, SnapshotSyncOptions, Time, Value};
 
 use crate::support::{genesis, receive};
 
@@ -51,11 +46,11 @@ impl<R: Role> Driver<R> {
 
     /// Lets time pass with this link to both peers. Returns the receivers of all messages.
     fn run(&mut self, millis: u32, link: LinkMeasurement) -> Vec<u64> {
-        let measured = ExtendedInput::Measured((2..=3).map(|id| (NodeId(id), link)).collect());
+        let measured = Input::Measured((2..=3).map(|id| (NodeId(id), link)).collect());
         let mut out = Vec::new();
         for _ in 0..millis / 50 {
             self.now = self.now.after(Measurements::INTERVAL);
-            self.role.handle_extended(self.now, &measured, &mut out);
+            self.role.handle(self.now, measured, &mut out);
             self.role.handle(self.now, Input::Timeout, &mut out);
         }
         let receiver = |effect| match effect {

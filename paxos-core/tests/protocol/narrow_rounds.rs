@@ -2,10 +2,7 @@
 
 use std::time::Duration;
 
-use paxos_core::{
-    AcceptorMessage, Configurations, Effect, ExtendedInput, Input, LinkMeasurement, LocalMessage,
-    Message, NodeId, Proposer, ProposerMessage, ProposerOptions, ReadLevel, Role, Slot, Time,
-};
+use paxos_core::{AcceptorMessage, Configurations, Effect, Input, LinkMeasurement, LocalMessage, Message, NodeId, Proposer, ProposerMessage, ProposerOptions, ReadLevel, Role, Slot, Time};
 
 use crate::support::{advance, leader, receive, voters};
 
@@ -28,7 +25,7 @@ impl Reader {
         let mut reader = Reader::without_measurements();
         let link = LinkMeasurement::of_round_trip(round_trip);
         let links = [2, 3].map(|node| (NodeId(node), link)).into_iter().collect();
-        reader.leader.handle_extended(Time(40), &ExtendedInput::Measured(links), &mut Vec::new());
+        reader.leader.handle(Time(40), Input::Measured(links), &mut Vec::new());
         reader
     }
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use paxos_core::{
-    Ballot, Effect, Election, ElectionMessage, ElectionOptions, ExtendedInput, Heartbeat,
+    Ballot, Effect, Election, ElectionMessage, ElectionOptions, Input, Heartbeat,
     LocalMessage, Message, NodeId, Role, Slot, Time,
 };
 
@@ -25,8 +25,8 @@ impl Leader {
     fn new() -> Self {
         let mut role = Election::new(ME, 1, ElectionOptions::default(), genesis(), 1, Time(0));
         let priority =
-            ExtendedInput::Priority { node: PREFERRED, priority: 1, reaches_quorum: true };
-        role.handle_extended(Time(0), &priority, &mut Vec::new());
+            Input::Priority { node: PREFERRED, priority: 1, reaches_quorum: true };
+        role.handle(Time(0), priority, &mut Vec::new());
         let mut leader = Leader { role, now: Time(0), sent: Vec::new() };
         leader.receive(ME, Message::Local(LocalMessage::Elected { ballot: BALLOT }));
         leader
@@ -104,8 +104,8 @@ fn a_transfer_waits_for_the_preferred_node_unless_it_names_another_one() {
 #[test]
 fn a_leader_does_not_hand_back_to_a_node_with_equal_priority() {
     let mut leader = Leader::new();
-    let priority = ExtendedInput::Priority { node: ME, priority: 1, reaches_quorum: true };
-    leader.role.handle_extended(Time(0), &priority, &mut Vec::new());
+    let priority = Input::Priority { node: ME, priority: 1, reaches_quorum: true };
+    leader.role.handle(Time(0), priority, &mut Vec::new());
     leader.run(10_000, &[OTHER, PREFERRED]);
     assert!(!leader.has_begun_a_transfer());
 }

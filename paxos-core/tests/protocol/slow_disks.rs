@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use paxos_core::{
-    Ballot, DiskCondition, Effect, Election, ElectionMessage, ElectionOptions, ExtendedInput,
+    Ballot, DiskCondition, Effect, Election, ElectionMessage, ElectionOptions, Input,
     Heartbeat, LocalMessage, Message, NodeId, Role, Slot, Synced, Time,
 };
 
@@ -29,7 +29,7 @@ fn synced(next: u64) -> Synced {
 
 /// Runs a leader whose log stalls before slot 1. For each time since the start, `peers` returns the
 /// slot that both followers have reached, and whether they offer to lead.
-fn stall(inputs: &[ExtendedInput], peers: impl Fn(u64) -> (u64, bool)) -> Outcome {
+fn stall(inputs: &[Input], peers: impl Fn(u64) -> (u64, bool)) -> Outcome {
     let mut role = Election::new(ME, 1, ElectionOptions::default(), genesis(), 1, Time(0));
     for message in [LocalMessage::Elected { ballot: BALLOT }, LocalMessage::Synced(synced(1))] {
         receive(&mut role, 0, ME.0, Message::Local(message));
@@ -39,8 +39,8 @@ fn stall(inputs: &[ExtendedInput], peers: impl Fn(u64) -> (u64, bool)) -> Outcom
         let now = Time(millis * 1000);
         let mut effects = Vec::new();
         if millis == STALL_MS {
-            for input in inputs.iter().chain([&ExtendedInput::LogStalled(true)]) {
-                role.handle_extended(now, input, &mut Vec::new());
+            for input in inputs.iter().chain([&Input::LogStalled(true)]) {
+                role.handle(now, input, mut Vec::new());
             }
             let report = LocalMessage::DiskCondition { condition: DiskCondition::Stalled };
             effects = receive(&mut role, now.0, ME.0, Message::Local(report));
@@ -68,8 +68,8 @@ fn stall(inputs: &[ExtendedInput], peers: impl Fn(u64) -> (u64, bool)) -> Outcom
     outcome
 }
 
-fn slow_writes() -> ExtendedInput {
-    ExtendedInput::WriteTime(2000 * MS)
+fn slow_writes() -> Input {
+    Input::WriteTime(2000 * MS)
 }
 
 #[test]
@@ -100,6 +100,6 @@ fn a_stall_counts_only_once_it_is_unusual_for_a_slow_disk() {
 
 #[test]
 fn a_slow_disk_does_not_excuse_a_stuck_replica() {
-    let outcome = stall(&[slow_writes(), ExtendedInput::ReplicaStuck(true)], |_| (1, true));
+    let outcome = stall(&[slow_writes(), Input::ReplicaStuck(true)], |_| (1, true));
     assert_eq!(outcome, Outcome { stops_offering: Some(50), leaves: Some(0) });
 }

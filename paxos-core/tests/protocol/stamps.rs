@@ -3,12 +3,7 @@
 use std::time::Duration;
 
 use paxos_core::internal::founding_membership;
-use paxos_core::{
-    AcceptorMessage, Announcer, Ballot, Configurations, Effect, ExtendedEffect, ExtendedEntry,
-    ExtendedInput, FrameworkVersion, Learner, LearnerMessage, LearnerOptions, LocalMessage,
-    Message, NodeId, Promise, Proposal, Proposer, ProposerMessage, ProposerOptions, Record,
-    Recovered, Refusal, Replica, Restored, Role, Slot, Time, Value,
-};
+use paxos_core::{AcceptorMessage, Announcer, Ballot, Configurations, Effect, ExtendedEntry, Input, FrameworkVersion, Learner, LearnerMessage, LearnerOptions, LocalMessage, Message, NodeId, Promise, Proposal, Proposer, ProposerMessage, ProposerOptions, Record, Recovered, Refusal, Replica, Restored, Role, Slot, Time, Value};
 
 use crate::sum::Sum;
 use crate::support::{advance, campaign, elect, genesis, leader, receive, voters};
@@ -46,7 +41,7 @@ fn announce(leader: &mut Proposer, now: u64) -> bool {
 /// Like [`leader`], after it has announced the date in slot 3.
 fn leader_with_date(options: ProposerOptions) -> Proposer {
     let mut leader = leader(options);
-    leader.handle_extended(Time(30), &ExtendedInput::AnnouncesDates, &mut Vec::new());
+    leader.handle(Time(30), Input::AnnouncesDates, &mut Vec::new());
     assert_eq!(stamp(&mut leader, 31), None, "the date is missing");
     assert!(announce(&mut leader, 32));
     leader
@@ -54,24 +49,30 @@ fn leader_with_date(options: ProposerOptions) -> Proposer {
 
 #[test]
 fn a_leader_reports_its_stamps_with_its_date_and_when_a_late_batch_raises_them() {
-    assert_eq!(leader(ProposerOptions::default()).poll_extended(), None);
-    let mut leader = leader_with_date(ProposerOptions::default());
-    let Some(ExtendedEffect::Stamps { stamp: first, at }) = leader.poll_extended() else {
+    let is_report = |effect: &Effect| matches!(effect, Effect::Stamps { .. });
+    let propose = |leader: &mut Proposer, now, message| receive(leader, now, 1, Message::Local(message));
+    let command = || LocalMessage::Propose { ticket: 7, proposal: Proposal::Commands(b"x".as_slice().into()) };
+    assert!(!propose(&mut leader(ProposerOptions::default()), 31, command()).iter().any(is_report));
+
+    let mut leader = leader(ProposerOptions::default());
+    let (ballot, date) = (leader.ballot().unwrap(), Duration::from_secs(9));
+    let announcement = Announcer::new(Replica::<Sum>::types()).propose(Time(32), ballot, date, 1);
+    let Some(Effect::Stamps { stamp: first, at }) = propose(&mut leader, 32, announcement.unwrap()).pop() else {
         panic!("the announcement has a slot");
     };
-    assert_eq!(stamp(&mut leader, 50), Some(first.after(Time(50).since(at))));
-    assert_eq!(leader.poll_extended(), None);
+    let effects = propose(&mut leader, 50, command());
+    assert_eq!(proposed(&effects).unwrap().stamp(), Some(first.after(Time(50).since(at))));
+    assert!(!effects.iter().any(is_report));
 
-    advance(&mut leader, 60, 4, 9_000_000);
-    let raised = ExtendedEffect::Stamps { stamp: Time(9_000_000), at: Time(60) };
-    assert_eq!(leader.poll_extended(), Some(raised));
+    let raised = Effect::Stamps { stamp: Time(9_000_000), at: Time(60) };
+    assert_eq!(advance(&mut leader, 60, 4, 9_000_000).pop(), Some(raised));
 }
 
 #[test]
 fn while_a_cluster_forms_the_probe_of_a_rejoin_gets_a_slot_but_no_batch() {
     let forming = Configurations::genesis(founding_membership(&voters(3)).unwrap());
     let mut founder = Proposer::new(ME, 1, ProposerOptions::default(), forming);
-    founder.handle_extended(Time(10), &ExtendedInput::AnnouncesDates, &mut Vec::new());
+    founder.handle(Time(10), Input::AnnouncesDates, &mut Vec::new());
     campaign(&mut founder, 20);
     let ballot = founder.ballot().unwrap();
     let promise =

@@ -10,7 +10,7 @@ use paxos_core::upkeep::{
 };
 use paxos_core::{
     Ballot, Batch, Configurations, DivergedPart, DivergenceCheck, Effect, ElectionPhase,
-    ExtendedEntry, ExtendedInput, ExtendedMessage, FrameworkVersion, LeaderChange, LeaseChange,
+    ExtendedEntry, Input, ExtendedMessage, FrameworkVersion, LeaderChange, LeaseChange,
     LinkMeasurement, LocalMessage, Measurements, Membership, MembershipStatus, NodeId, Proposal,
     Quorums, Refusal, Replica, Slot, Time, Upkeep, Value,
 };
@@ -115,7 +115,7 @@ fn the_gateway_learns_of_a_leadership_after_its_announcement() {
 
 #[test]
 fn from_the_second_version_on_the_proposer_expects_dates_before_its_first_campaign() {
-    let expects = |it: &_| matches!(it, UpkeepEffect::Roles(ExtendedInput::AnnouncesDates));
+    let expects = |it: &_| matches!(it, UpkeepEffect::Roles(Input::AnnouncesDates));
     for version in FrameworkVersion::readable() {
         let mut node = Leader::start(3, version);
         let effects = node.handle(UpkeepInput::Timeout);

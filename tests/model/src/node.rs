@@ -6,10 +6,9 @@ use std::hash::{Hash, Hasher};
 
 use paxos_core::internal::{VoteFetch, evict_recovered, limit_votes};
 use paxos_core::{
-    Acceptor, AcceptorOptions, Ballot, Effect, Envelope, ExtendedEffect, Input, Learner,
-    LearnerMessage, LearnerOptions, LocalMessage, Message, NodeId, Persist, Proposer,
-    ProposerOptions, ReadLevel, Record, Recovered, Restored, Role, RoleKind, Slot, SnapshotSync,
-    Time, Value, receivers,
+    Acceptor, AcceptorOptions, Ballot, Effect, Envelope, Input, Learner, LearnerMessage,
+    LearnerOptions, LocalMessage, Message, NodeId, Persist, Proposer, ProposerOptions, ReadLevel,
+    Record, Recovered, Restored, Role, RoleKind, Slot, SnapshotSync, Time, Value, receivers,
 };
 
 use super::bug::Bug;
@@ -167,16 +166,6 @@ impl Node {
     pub fn unsynced_records(&self) -> usize {
         self.unsynced.iter().map(|persist| persist.records.len()).sum()
     }
-
-    /// Queues the page that the acceptor leaves to its driver, after the writes so far.
-    pub(super) fn take_vote_fetch(&mut self) {
-        if let Some(acceptor) = &mut self.acceptor
-            && let Some(ExtendedEffect::ReadVotes(fetch)) = acceptor.poll_extended()
-        {
-            let read = VoteRead { fetch, writes: self.unsynced.len() };
-            self.vote_reads.insert(fetch.ballot.node, read);
-        }
-    }
 }
 
 /// One event at a node, and the messages that the node sends as a result.
@@ -324,7 +313,6 @@ impl<'a> Step<'a> {
                 effects.iter().for_each(|effect| store.apply(effect));
             }
             effects.into_iter().for_each(|effect| self.perform(effect));
-            self.node.take_vote_fetch();
         }
         while self.configuration.unsynced == 0 && !self.node.unsynced.is_empty() {
             self.sync();
@@ -352,7 +340,16 @@ impl<'a> Step<'a> {
             Effect::WriteChunk { snapshot, offset, bytes } => {
                 self.write_chunk(&snapshot, offset, &bytes)
             }
+            // The page is read after the writes so far.
+            Effect::ReadVotes(fetch) => {
+                let read = VoteRead { fetch, writes: self.node.unsynced.len() };
+                self.node.vote_reads.insert(fetch.ballot.node, read);
+            }
             Effect::Persist(_)
+            | Effect::StoreLease(_)
+            | Effect::ReadLog(_)
+            | Effect::Beat { .. }
+            | Effect::Stamps { .. }
             | Effect::Apply { .. }
             | Effect::Restore { .. }
             | Effect::LeaderChanged(_)

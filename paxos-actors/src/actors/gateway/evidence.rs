@@ -2,7 +2,7 @@
 
 use actix::{Context, Handler};
 use paxos_core::internal::{SurveyAnswer, SurveyRound};
-use paxos_core::{ExtendedInput, ExtendedMessage, LinkMeasurement, NodeId, Time};
+use paxos_core::{ExtendedMessage, Input, LinkMeasurement, NodeId, Time};
 use paxos_net::internal::has_small_mtu;
 
 use super::GatewayActor;
@@ -82,7 +82,7 @@ impl GatewayActor {
         if let Some(slowest) =
             self.survey.slowest_write(now, own, |node| peers.needs_votes_of(node))
         {
-            self.router.send_to_roles(ExtendedInput::WriteTime(slowest));
+            self.router.send_to_roles(Input::WriteTime(slowest));
         }
     }
 

@@ -8,7 +8,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::Duration;
 
 use paxos_core::upkeep::UpkeepInput;
-use paxos_core::{Envelope, ExtendedInput, Fork, FrameworkVersion, Record, Value};
+use paxos_core::{Envelope, Fork, FrameworkVersion, Input, Record, Value};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -169,7 +169,7 @@ impl Queue {
     fn report_growth(&mut self, now: Instant) {
         if self.router.actors.state.is_some() {
             if let Some(logged) = self.evicted.as_ref().and_then(EvictedLog::take_report) {
-                self.router.send_to_roles(ExtendedInput::Logged(logged));
+                self.router.send_to_roles(Input::Logged(logged));
             }
         } else if now >= self.measure_at {
             self.measure_at = now + REVIEW_EVERY;
@@ -181,7 +181,7 @@ impl Queue {
         if let Some(length) = self.lease {
             self.log.store_lease(length)?;
             self.lease = None;
-            self.router.send_to_roles(ExtendedInput::LeaseStored);
+            self.router.send_to_roles(Input::LeaseStored);
         }
         Ok(())
     }

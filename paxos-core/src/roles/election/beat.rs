@@ -9,19 +9,19 @@ use serde::{Deserialize, Serialize};
 
 use super::Election;
 use crate::base::ids::{NodeId, Time};
-use crate::protocol::effect::{Effect, ExtendedEffect};
+use crate::protocol::effect::Effect;
 
 /// The state of a role [with a beat](Election::with_beat).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(super) struct BeatState {
-    /// Whether heartbeats were sent since the last [`ExtendedEffect::Beat`].
+    /// Whether heartbeats were sent since the last [`Effect::Beat`].
     pub(super) is_unreported: bool,
     /// Earlier heartbeats of the leader get no answer, so that a burst of them causes no other.
     answers_from: Time,
 }
 
 impl Election {
-    /// The same role for a driver that saves wake-ups. It reports each [`ExtendedEffect::Beat`],
+    /// The same role for a driver that saves wake-ups. It reports each [`Effect::Beat`],
     /// and sends its heartbeats when one of a near leader arrives.
     #[must_use]
     pub fn with_beat(mut self) -> Self {
@@ -39,7 +39,7 @@ impl Election {
         }
     }
 
-    pub(super) fn take_beat(&mut self) -> Option<ExtendedEffect> {
+    pub(super) fn take_beat(&mut self) -> Option<Effect> {
         std::mem::take(&mut self.beat.as_mut()?.is_unreported).then(|| {
             let is_recent = |last| self.now.since(last) < self.late_after();
             let mut punctual = self.peers.others(self.now);
@@ -49,11 +49,11 @@ impl Election {
             punctual.retain(|peer| {
                 is_in_step || self.leader.is_some_and(|leader| leader.node != *peer)
             });
-            ExtendedEffect::Beat { punctual }
+            Effect::Beat { punctual }
         })
     }
 
     fn late_after(&self) -> Duration {
-        ExtendedEffect::beat_timeout(self.options.heartbeat_interval)
+        Effect::beat_timeout(self.options.heartbeat_interval)
     }
 }

@@ -30,9 +30,7 @@ use crate::base::random::Random;
 use crate::cluster::measurements::Measurements;
 use crate::cluster::membership::{Configurations, Membership, Reconfigure};
 use crate::cluster::status::Status;
-use crate::protocol::effect::{
-    Effect, ElectionPhase, ExtendedEffect, ExtendedInput, Input, LeaderChange, Role,
-};
+use crate::protocol::effect::{Effect, ElectionPhase, Input, LeaderChange, Role};
 use crate::protocol::local::{DiskCondition, LocalMessage, Resignation};
 use crate::protocol::message::ElectionMessage;
 use crate::protocol::record::Synced;
@@ -103,7 +101,7 @@ pub struct Election {
     placement: Placement,
     #[serde(default)]
     measured: Measurements,
-    /// See [`ExtendedInput::WriteTime`].
+    /// See [`Input::WriteTime`].
     #[serde(default)]
     write_time: Duration,
     disk: DiskCondition,
@@ -565,20 +563,12 @@ impl Role for Election {
                 self.on_timeout_now(now, ballot, out);
             }
             Input::Message(_, Message::Local(message)) => self.on_local(now, message, out),
-            Input::Message(..) | Input::Timeout => {}
-        }
-        self.on_time(now, out);
-    }
-
-    fn handle_extended(&mut self, now: Time, input: &ExtendedInput, out: &mut Vec<Effect>) {
-        self.advance_clock(now);
-        match *input {
-            ExtendedInput::Measured(ref measured) => self.on_measured(measured),
-            ExtendedInput::Lease(length) => {
+            Input::Measured(measured) => self.on_measured(&measured),
+            Input::Lease(length) => {
                 self.lease = length;
                 self.peers.set_lease(now, length);
             }
-            ExtendedInput::Priority { node, priority, reaches_quorum } => {
+            Input::Priority { node, priority, reaches_quorum } => {
                 self.placement.set_priority(node, priority, reaches_quorum);
                 if reaches_quorum {
                     self.peers.cut_off.remove(&node);
@@ -586,28 +576,21 @@ impl Role for Election {
                     self.peers.cut_off.insert(node);
                 }
             }
-            ExtendedInput::LogStalled(is_stalled) => self.on_log_stalled(now, is_stalled),
-            ExtendedInput::ReplicaStuck(is_stuck) => self.is_replica_stuck = is_stuck,
-            ExtendedInput::Members(ref configurations) => {
-                self.peers.set_reported(configurations.clone());
+            Input::LogStalled(is_stalled) => self.on_log_stalled(now, is_stalled),
+            Input::ReplicaStuck(is_stuck) => self.is_replica_stuck = is_stuck,
+            Input::Members(configurations) => {
+                self.peers.set_reported(configurations);
                 self.forget_removed_nodes(now);
             }
-            ExtendedInput::WriteTime(write_time) => {
+            Input::WriteTime(write_time) => {
                 self.write_time = write_time;
                 // The sync of the promise may have shown that the disk is slower, or fast again.
                 self.wait_for_rival(now);
             }
-            ExtendedInput::LeaseStored
-            | ExtendedInput::Exports(_)
-            | ExtendedInput::Beat
-            | ExtendedInput::Logged(_)
-            | ExtendedInput::AnnouncesDates => {}
+            _ => {}
         }
         self.on_time(now, out);
-    }
-
-    fn poll_extended(&mut self) -> Option<ExtendedEffect> {
-        self.take_beat()
+        out.extend(self.take_beat());
     }
 
     fn next_deadline(&self) -> Option<Time> {

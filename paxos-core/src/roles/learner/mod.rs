@@ -14,9 +14,7 @@ use crate::base::ids::{Ballot, NodeId, Slot, Time};
 use crate::base::life::Life;
 use crate::cluster::membership::Configurations;
 use crate::cluster::status::Status;
-use crate::protocol::effect::{
-    ChosenValues, Effect, ExtendedEffect, ExtendedInput, Input, MembershipStatus, Persist, Role,
-};
+use crate::protocol::effect::{ChosenValues, Effect, Input, MembershipStatus, Persist, Role};
 use crate::protocol::local::{LocalMessage, Restored};
 use crate::protocol::log_fetch::LogFetch;
 use crate::protocol::message::{AcceptorMessage, ElectionMessage, LearnerMessage};
@@ -190,7 +188,7 @@ impl Learner {
         self
     }
 
-    /// The same learner, for a driver that performs [`ExtendedEffect::ReadLog`] or not. If not, a
+    /// The same learner, for a driver that performs [`Effect::ReadLog`] or not. If not, a
     /// peer that lacks trimmed slots always needs a snapshot.
     #[must_use]
     pub fn with_log_on_disk(self, has_log_on_disk: bool) -> Self {
@@ -483,6 +481,9 @@ impl Role for Learner {
                 self.on_snapshots_durable(end, oldest, out);
             }
             Input::Message(..) | Input::Timeout => {}
+            Input::Measured(measured) => return self.arrivals.on_measured(now, &measured),
+            Input::Logged(logged) if self.has_log_on_disk => return self.evict(&logged),
+            _ => return,
         }
         let before = self.next;
         self.advance(now, out);
@@ -490,18 +491,9 @@ impl Role for Learner {
             self.on_snapshots_changed(out);
         }
         self.check_gap(now, out);
-    }
-
-    fn handle_extended(&mut self, now: Time, input: &ExtendedInput, _: &mut Vec<Effect>) {
-        match input {
-            ExtendedInput::Measured(measured) => self.arrivals.on_measured(now, measured),
-            ExtendedInput::Logged(logged) if self.has_log_on_disk => self.evict(logged),
-            _ => {}
+        while let Some((_, fetch)) = self.log_fetches.pop_first() {
+            out.push(Effect::ReadLog(fetch));
         }
-    }
-
-    fn poll_extended(&mut self) -> Option<ExtendedEffect> {
-        self.log_fetches.pop_first().map(|(_, fetch)| ExtendedEffect::ReadLog(fetch))
     }
 
     fn chosen_in_memory(&self, first: Slot) -> Option<(ChosenValues<'_>, Slot)> {

@@ -62,7 +62,7 @@ pub(crate) struct LeaderState {
     /// An announcement of the date has a slot, and none was refused since then.
     #[serde(default)]
     pub(crate) has_date: bool,
-    /// [`ExtendedEffect::Stamps`](crate::ExtendedEffect::Stamps) is due.
+    /// [`Effect::Stamps`](crate::Effect::Stamps) is due.
     #[serde(default)]
     pub(crate) must_report_clock: bool,
     /// The slot and the time stamp of the newest batch of this leadership. Recorded only while a

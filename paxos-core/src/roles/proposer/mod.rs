@@ -22,7 +22,7 @@ use crate::base::ids::{Ballot, NodeId, Slot, Time};
 use crate::cluster::formation::is_forming;
 use crate::cluster::membership::Configurations;
 use crate::cluster::status::Status;
-use crate::protocol::effect::{Effect, ExtendedEffect, ExtendedInput, Input, Refusal, Role};
+use crate::protocol::effect::{Effect, Input, Refusal, Role};
 use crate::protocol::local::{LocalMessage, ReadLevel, Resignation};
 use crate::protocol::message::{AcceptorMessage, Promise, ProposerMessage};
 use crate::protocol::routing::{Envelope, Message};
@@ -86,7 +86,7 @@ impl Default for ProposerOptions {
 /// Invariant: its promises and its lease come from the [lives](crate::Life) that are members in
 /// slot `next`. It proposes nothing for a slot in which other lives are members.
 ///
-/// Invariant: after [`ExtendedInput::AnnouncesDates`], new commands get a slot only after an
+/// Invariant: after [`Input::AnnouncesDates`], new commands get a slot only after an
 /// [announcement](crate::ExtendedEntry::Announce) under the same ballot. If the proposer refuses
 /// an announcement, commands need another one.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -117,7 +117,7 @@ pub struct Proposer {
     /// See [`Proposer::with_early_batches`].
     #[serde(default)]
     has_early_batches: bool,
-    /// See [`ExtendedInput::AnnouncesDates`].
+    /// See [`Input::AnnouncesDates`].
     #[serde(default)]
     announces_dates: bool,
     /// A page of a promise is requested only if at most this many bytes of reported values
@@ -658,19 +658,13 @@ impl Role for Proposer {
                 _ => {}
             },
             Input::Timeout => self.on_time(now, out),
-            Input::Message(..) => {}
-        }
-    }
-
-    fn handle_extended(&mut self, now: Time, input: &ExtendedInput, out: &mut Vec<Effect>) {
-        match input {
-            ExtendedInput::Measured(measured) => self.on_measured(measured),
-            ExtendedInput::WriteTime(write_time) => self.timers.write_time = *write_time,
-            ExtendedInput::Beat => self.on_beat(now, out),
-            ExtendedInput::AnnouncesDates => self.announces_dates = true,
-            ExtendedInput::Lease(length) => {
+            Input::Measured(measured) => self.on_measured(&measured),
+            Input::WriteTime(write_time) => self.timers.write_time = write_time,
+            Input::Beat => self.on_beat(now, out),
+            Input::AnnouncesDates => self.announces_dates = true,
+            Input::Lease(length) => {
                 let initial = self.configurations.at(self.next).lease;
-                self.lease = (*length != initial).then_some(*length);
+                self.lease = (length != initial).then_some(length);
                 // Without leases, nothing reports a stopped clock.
                 if let Some(leadership) = &mut self.leadership
                     && length.is_zero()
@@ -680,13 +674,12 @@ impl Role for Proposer {
             }
             _ => {}
         }
-    }
-
-    fn poll_extended(&mut self) -> Option<ExtendedEffect> {
-        let leadership = self.leadership.as_mut()?;
-        let (stamp, at) = leadership.clock;
-        let is_due = std::mem::take(&mut leadership.must_report_clock);
-        is_due.then_some(ExtendedEffect::Stamps { stamp, at })
+        if let Some(leadership) = &mut self.leadership
+            && std::mem::take(&mut leadership.must_report_clock)
+        {
+            let (stamp, at) = leadership.clock;
+            out.push(Effect::Stamps { stamp, at });
+        }
     }
 
     fn next_deadline(&self) -> Option<Time> {

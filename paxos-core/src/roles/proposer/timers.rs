@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::Proposer;
 use crate::base::ids::Time;
 use crate::cluster::measurements::{LinkMeasurement, Measurements, PROMISE_WRITES};
-use crate::protocol::effect::{Effect, ExtendedEffect};
+use crate::protocol::effect::Effect;
 use crate::roles::lease;
 
 /// What a proposer has derived from the last measurements.
@@ -22,7 +22,7 @@ pub(super) struct ProposerTimers {
     /// Whether the links to a quorum are measured, and are not far.
     #[serde(default)]
     pub(super) has_near_quorum: bool,
-    /// See [`ExtendedInput::WriteTime`](crate::ExtendedInput::WriteTime).
+    /// See [`Input::WriteTime`](crate::Input::WriteTime).
     #[serde(default)]
     pub(super) write_time: Duration,
 }
@@ -45,7 +45,7 @@ impl Proposer {
     /// Lets `Confirm` share the packets of the heartbeats, if the quorum is near and the lease has
     /// time to spare. Otherwise the rounds keep their own timer.
     pub(super) fn on_beat(&mut self, now: Time, out: &mut Vec<Effect>) {
-        let wait = ExtendedEffect::beat_timeout(self.options.confirm_every);
+        let wait = Effect::beat_timeout(self.options.confirm_every);
         let lease = lease::held_duration(self.lease, self.configurations.at(self.next));
         let lease_lasts = lease.is_zero() || wait + self.timers.timeout.max(lease / 3) <= lease;
         let may_share = lease_lasts && self.timers.read_spacing.is_none();

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use paxos_core::{
-    Acceptor, AcceptorMessage, AcceptorOptions, Ballot, Configurations, Effect, Envelope,
-    ExtendedEffect, ExtendedInput, Input, LocalMessage, Membership, Message, NodeId, Proposer,
-    ProposerMessage, ProposerOptions, Quorums, Record, Recovered, Role, RoundId, Slot, Time,
+    Acceptor, AcceptorMessage, AcceptorOptions, Ballot, Configurations, Effect, Envelope, Input,
+    LocalMessage, Membership, Message, NodeId, Proposer, ProposerMessage, ProposerOptions, Quorums,
+    Record, Recovered, Role, RoundId, Slot, Time,
 };
 use serde_json::{Value as Json, json};
 
@@ -100,7 +100,7 @@ impl ProposerNode {
     pub(super) fn start_round(&mut self, ticks: u8, step: &mut StepContext<'_>) {
         self.rounds += 1;
         self.asked = Some(ticks);
-        self.role.handle_extended(step.now, &ExtendedInput::Lease(length(ticks)), &mut Vec::new());
+        self.role.handle(step.now, Input::Lease(length(ticks)), &mut Vec::new());
         self.handle(Input::Timeout, step);
     }
 
@@ -182,7 +182,7 @@ impl AcceptorNode {
             self.store = Store::Written;
         } else {
             self.store = Store::Idle;
-            self.role.handle_extended(step.now, &ExtendedInput::LeaseStored, &mut Vec::new());
+            self.role.handle(step.now, Input::LeaseStored, &mut Vec::new());
         }
     }
 
@@ -237,7 +237,7 @@ impl AcceptorNode {
         }
         match step.bug {
             Some(LengthBug::GrantsBeforeStore) if asked > self.on_disk => {
-                self.role.handle_extended(step.now, &ExtendedInput::LeaseStored, &mut Vec::new());
+                self.role.handle(step.now, Input::LeaseStored, &mut Vec::new());
             }
             Some(LengthBug::ShorterGrantEndsLonger) if is_shorter => {
                 self.replace("granted", json!((ballot, step.now.after(asked))));
@@ -260,9 +260,9 @@ impl AcceptorNode {
     fn handle(&mut self, input: Input, step: &mut StepContext<'_>) {
         let mut effects = Vec::new();
         self.role.handle(step.now, input, &mut effects);
-        step.perform(effects);
-        if let Some(ExtendedEffect::StoreLease(length)) = self.role.poll_extended() {
-            self.store = Store::Requested(length);
+        if let Some(Effect::StoreLease(length)) = effects.last() {
+            self.store = Store::Requested(*length);
         }
+        step.perform(effects);
     }
 }

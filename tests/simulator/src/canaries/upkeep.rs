@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use paxos_core::upkeep::{UpkeepEffect, UpkeepInput, UpkeepStatus};
 use paxos_core::{
-    ElectionMessage, ExtendedInput, ExtendedMessage, FrameworkVersion, Input, LocalMessage,
-    Message, NodeId, Proposal, Replica, Role,
+    ElectionMessage, ExtendedMessage, FrameworkVersion, Input, LocalMessage, Message, NodeId,
+    Proposal, Replica, Role,
 };
 use serde_json::json;
 
@@ -62,7 +62,7 @@ pub(super) const CANARIES: &[Canary] = &[
         rule: "the roles learn the length of leases from the replica",
         source: "the duties of `Upkeep`",
         detected_by: Seeds(planned_steps),
-        bug: || without(|_, effect| matches!(effect, UpkeepEffect::Roles(ExtendedInput::Lease(_)))),
+        bug: || without(|_, effect| matches!(effect, UpkeepEffect::Roles(Input::Lease(_)))),
     },
     Canary {
         id: "leads-with-a-blocked-service",

@@ -1,7 +1,7 @@
 //! Nodes that keep almost no values in memory, with the production index and reader of the log.
 
 use paxos_core::internal::VoteFetch;
-use paxos_core::{ExtendedInput, NodeId, Random};
+use paxos_core::{Input, NodeId, Random};
 
 use super::events::Event;
 use super::plan::Plan;
@@ -38,7 +38,7 @@ impl World<'_> {
     pub(super) fn report_logged(&mut self, node: NodeId) -> Result<(), String> {
         let eviction = self.running.get(&node).and_then(|running| running.eviction.as_ref());
         let report = eviction.and_then(|eviction| eviction.log.take_report());
-        report.map_or(Ok(()), |logged| self.extended_input(node, &ExtendedInput::Logged(logged)))
+        report.map_or(Ok(()), |logged| self.input_for_all_roles(node, &Input::Logged(logged)))
     }
 
     pub(super) fn read_votes(

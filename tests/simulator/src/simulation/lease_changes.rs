@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use paxos_core::{Envelope, ExtendedEntry, ExtendedInput, LeaseChange, NodeId, Time, Value};
+use paxos_core::{Envelope, ExtendedEntry, Input, LeaseChange, NodeId, Time, Value};
 
 use super::events::Event;
 use super::faults::StopKind;
@@ -90,7 +90,7 @@ impl World<'_> {
             self.counts.adaptation.unreported_lengths += 1;
             return Ok(());
         }
-        self.extended_input(node, &ExtendedInput::LeaseStored)
+        self.input_for_all_roles(node, &Input::LeaseStored)
     }
 
     fn survives_store_step(&mut self, node: NodeId, incarnation: u64) -> bool {

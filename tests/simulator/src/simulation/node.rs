@@ -11,9 +11,9 @@ use paxos_core::internal::{CommandPlace, RoleAssembly, plan_drops, untrimmed_slo
 use paxos_core::upkeep::ReplicaSummary;
 use paxos_core::{
     Acceptor, Ballot, Configurations, DivergenceCheck, Effect, Election, Envelope,
-    EventBufferOptions, ExtendedEffect, ExtendedInput, ForkCheck, FrameworkVersion, HostedRoles,
-    Input, Learner, LocalMessage, MembershipStatus, NodeId, Persist, Proposer, Record, Recovered,
-    Replica, Role, RoleKind, Slot, SnapshotSchedule, SnapshotSync, Status, Time, Upkeep, Value,
+    EventBufferOptions, ForkCheck, FrameworkVersion, HostedRoles, Input, Learner, LocalMessage,
+    MembershipStatus, NodeId, Persist, Proposer, Record, Recovered, Replica, Role, RoleKind, Slot,
+    SnapshotSchedule, SnapshotSync, Status, Time, Upkeep, Value,
 };
 
 use super::apply_host::{ReplicaOutput, typed, typed_mut};
@@ -93,6 +93,8 @@ pub struct Running {
     pub(super) leader_reports: LeaderReports,
     /// The length in the last `StoreLease`.
     pub(super) requested_lease: Duration,
+    /// See [`Running::handle_common`].
+    requests: [Option<Effect>; ROLE_KINDS.len()],
     pub(super) service_timers: ServiceTimers,
     /// The tickets of commands with a key that are on their way to the proposer.
     pub undelivered_keys: BTreeSet<u64>,
@@ -126,6 +128,17 @@ pub struct Running {
     pub start_messages: Vec<LocalMessage>,
     /// The membership, as far as the node knows; `None` for a witness.
     pub membership_status: Option<MembershipStatus>,
+}
+
+fn is_request(effect: &Effect) -> bool {
+    matches!(
+        effect,
+        Effect::StoreLease(_)
+            | Effect::ReadLog(_)
+            | Effect::ReadVotes(_)
+            | Effect::Beat { .. }
+            | Effect::Stamps { .. }
+    )
 }
 
 impl Running {
@@ -238,6 +251,7 @@ impl Running {
             gateway_leader: None,
             leader_reports: LeaderReports::default(),
             requested_lease: genesis.lease,
+            requests: Default::default(),
             service_timers: ServiceTimers::default(),
             undelivered_keys: BTreeSet::new(),
             unwritten_bytes: 0,
@@ -354,23 +368,27 @@ impl Running {
         self.timers[kind as usize].deadline = role.next_deadline();
     }
 
-    /// Passes an extended input to a role. Returns whether the deadline of the role has changed.
-    pub fn handle_extended(
+    /// Passes an input for all roles to one of them. Its request to the driver, such as a beat,
+    /// waits for its next input. Returns whether the deadline of the role has changed.
+    pub fn handle_common(
         &mut self,
         kind: RoleKind,
         now: Time,
-        input: &ExtendedInput,
+        input: &Input,
         effects: &mut Vec<Effect>,
     ) -> bool {
         let Some(mut role) = self.role(kind) else { return false };
-        role.handle_extended(now, input, effects);
+        role.handle(now, input.clone(), effects);
         let deadline = role.next_deadline();
+        self.requests[kind as usize] = self.take_request(kind, effects);
         std::mem::replace(&mut self.timer(kind).deadline, deadline) != deadline
     }
 
-    /// Takes the next extended effect of a role.
-    pub fn poll_extended(&mut self, kind: RoleKind) -> Option<ExtendedEffect> {
-        self.role(kind)?.poll_extended()
+    /// Takes the request to the driver with which the effects of a role end, or one that waits.
+    pub fn take_request(&mut self, kind: RoleKind, effects: &mut Vec<Effect>) -> Option<Effect> {
+        let waiting = self.requests[kind as usize].take();
+        let at = effects.iter().position(is_request);
+        at.map(|at| effects.remove(at)).or(waiting)
     }
 
     /// The timer of a role.

@@ -12,10 +12,9 @@ use paxos_actors::log::{Disk, DiskError, MemoryDisk};
 use paxos_core::internal::VoteFetch;
 use paxos_core::upkeep::{Readings, UpkeepEffect, UpkeepInput, UpkeepStatus};
 use paxos_core::{
-    Acceptor, Applied, Effect, Election, Envelope, EventBuffer, ExtendedEffect, ExtendedInput,
-    FrameworkVersion, Input, Learner, LocalMessage, Membership, NodeId, Page, Position, Proposer,
-    Recovered, Replica, Role, RoleKind, Slot, SnapshotSchedule, SnapshotSync, Status, Time,
-    TopicFilter, Undecodable, Upkeep, Value,
+    Acceptor, Applied, Effect, Election, Envelope, EventBuffer, FrameworkVersion, Input, Learner,
+    LocalMessage, Membership, NodeId, Page, Position, Proposer, Recovered, Replica, Role, RoleKind,
+    Slot, SnapshotSchedule, SnapshotSync, Status, Time, TopicFilter, Undecodable, Upkeep, Value,
 };
 
 use super::services::Services;
@@ -231,14 +230,6 @@ impl AnyRole<'_> {
 impl Role for AnyRole<'_> {
     fn handle(&mut self, now: Time, input: Input, out: &mut Vec<Effect>) {
         self.role_mut().handle(now, input, out);
-    }
-
-    fn handle_extended(&mut self, now: Time, input: &ExtendedInput, out: &mut Vec<Effect>) {
-        self.role_mut().handle_extended(now, input, out);
-    }
-
-    fn poll_extended(&mut self) -> Option<ExtendedEffect> {
-        self.role_mut().poll_extended()
     }
 
     fn next_deadline(&self) -> Option<Time> {

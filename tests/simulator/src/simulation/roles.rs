@@ -6,8 +6,8 @@ use std::time::Duration;
 use paxos_actors::internal::MessageAdmission;
 use paxos_core::upkeep::UpkeepInput;
 use paxos_core::{
-    Effect, ElectionMessage, Envelope, ExtendedEffect, ExtendedInput, Input, Life, LocalMessage,
-    Message, NodeId, Persist, RoleKind, receivers,
+    Effect, ElectionMessage, Envelope, Input, Life, LocalMessage, Message, NodeId, Persist,
+    RoleKind, receivers,
 };
 
 use super::events::Event;
@@ -137,20 +137,20 @@ impl World<'_> {
         }
         let mut effects = std::mem::take(&mut self.effects);
         running.handle(kind, now, input, &mut effects, self.bug);
-        match running.poll_extended(kind) {
-            Some(ExtendedEffect::StoreLease(length)) => {
+        match running.take_request(kind, &mut effects) {
+            Some(Effect::StoreLease(length)) => {
                 running.requested_lease = length;
                 let write = Event::WriteLease(node, running.incarnation());
                 self.schedule_store_step(write);
             }
-            Some(ExtendedEffect::Beat { .. }) => self.on_beat(node),
-            Some(ExtendedEffect::ReadLog(fetch)) => self.read_log(node, fetch)?,
-            Some(ExtendedEffect::ReadVotes(fetch)) => {
+            Some(Effect::Beat { .. }) => self.on_beat(node),
+            Some(Effect::ReadLog(fetch)) => self.read_log(node, fetch)?,
+            Some(Effect::ReadVotes(fetch)) => {
                 if let Some(eviction) = &mut running.eviction {
                     eviction.queued.push(fetch);
                 }
             }
-            Some(ExtendedEffect::Stamps { stamp, at }) => {
+            Some(Effect::Stamps { stamp, at }) => {
                 self.upkeep_input(node, UpkeepInput::Stamps { stamp, at })?;
             }
             _ => {}
@@ -162,18 +162,17 @@ impl World<'_> {
     }
 
     /// Passes an input to every role of a node.
-    pub(super) fn extended_input(
+    pub(super) fn input_for_all_roles(
         &mut self,
         node: NodeId,
-        input: &ExtendedInput,
+        input: &Input,
     ) -> Result<(), String> {
         let Some(host) = self.hosts.get(&node) else { return Ok(()) };
         let now = host.clock.time_at(self.now);
         let mut effects = Vec::new();
         for kind in ROLE_KINDS {
             let running = self.running.get_mut(&node);
-            if running
-                .is_some_and(|running| running.handle_extended(kind, now, input, &mut effects))
+            if running.is_some_and(|running| running.handle_common(kind, now, input, &mut effects))
             {
                 self.schedule_timer(node, kind);
             }

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use paxos_core::upkeep::{Readings, UpkeepEffect, UpkeepInput};
 use paxos_core::{
-    ElectionMessage, Envelope, ExtendedInput, ExtendedMessage, FrameworkVersion, Measurements,
-    Message, NodeId, Time,
+    ElectionMessage, Envelope, ExtendedMessage, FrameworkVersion, Input, Measurements, Message,
+    NodeId, Time,
 };
 
 use super::events::Event;
@@ -110,7 +110,7 @@ impl World<'_> {
                 Some(_) => self.upkeep_input(node, UpkeepInput::Timeout),
                 None => Ok(()),
             },
-            UpkeepEvent::Beat => self.extended_input(node, &ExtendedInput::Beat),
+            UpkeepEvent::Beat => self.input_for_all_roles(node, &Input::Beat),
             UpkeepEvent::Measure => self.measure_links(node),
             UpkeepEvent::ReportApplied => {
                 running.upkeep_driver.will_report = false;
@@ -170,9 +170,9 @@ impl World<'_> {
             }
             UpkeepEffect::Roles(input) => {
                 self.trace(node, || format!("tells its roles {input:?}"));
-                self.extended_input(node, &input)?;
+                self.input_for_all_roles(node, &input)?;
             }
-            UpkeepEffect::RolesIfIdle(input) => self.extended_input(node, &input)?,
+            UpkeepEffect::RolesIfIdle(input) => self.input_for_all_roles(node, &input)?,
             UpkeepEffect::RaiseFormat(version) => {
                 let delay = self.random_duration(self.plan.sync);
                 self.schedule_upkeep(delay, node, UpkeepEvent::StoreFormat(version));

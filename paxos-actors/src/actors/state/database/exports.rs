@@ -7,8 +7,7 @@ use std::time::Duration;
 use actix::{Actor, Context, Handler};
 use bytes::Bytes;
 use paxos_core::{
-    Envelope, ExtendedInput, LocalMessage, Manifest, Message, NodeId, Restored, Slot,
-    SnapshotMessage,
+    Envelope, Input, LocalMessage, Manifest, Message, NodeId, Restored, Slot, SnapshotMessage,
 };
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -139,7 +138,7 @@ impl ExportActor {
         let offered = self.retention.files_from(self.router.chosen_log.retained.first());
         if offered != self.offered {
             self.offered.clone_from(&offered);
-            self.router.send_to_roles(ExtendedInput::Exports(offered));
+            self.router.send_to_roles(Input::Exports(offered));
         }
     }
 }
