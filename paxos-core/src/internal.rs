@@ -1,6 +1,5 @@
 //! Items that only the crates of this workspace need. They can change in any release.
 
-pub use crate::ancestry::lineage::Descent;
 pub use crate::cluster::evidence::{ClusterEvidence, NodeCondition};
 pub use crate::cluster::formation::{
     FoundingRounds, formed_membership, founding_membership, is_forming, refuses_clients,
@@ -11,10 +10,11 @@ pub use crate::drops::output::{DropOutput, DropStatus, HookWait, SlotWait};
 pub use crate::drops::stored::{DropLedger, FoundNote, SlotAttempt, SlotNote};
 pub use crate::drops::verdicts::LoggedVerdicts;
 pub use crate::encoding::variants::CommandVariants;
-pub use crate::extension::digests::states_agree;
-pub use crate::extension::drops::{CommandPlace, DropEntry, DropMessage, SlotHold};
-pub use crate::extension::link_survey::{SurveyAnswer, SurveyRound};
 pub use crate::legacy::converted_backups::{is_stored_as, original_snapshot, original_value};
+pub use crate::protocol::digests::states_agree;
+pub use crate::protocol::drops::{CommandPlace, DropEntry, DropMessage, SlotHold};
+pub use crate::protocol::lineage::Descent;
+pub use crate::protocol::link_survey::{SurveyAnswer, SurveyRound};
 pub use crate::protocol::log_page::{LoggedPage, value_of};
 pub use crate::protocol::logged_slots::{LoggedSlots, memory_of};
 pub use crate::protocol::record::{evict_recovered, is_evicted};

@@ -84,7 +84,6 @@ pub mod base;
 pub mod cluster;
 mod drops;
 pub mod encoding;
-pub mod extension;
 mod forwarding;
 #[doc(hidden)]
 pub mod internal;
@@ -111,7 +110,7 @@ pub use upkeep::Upkeep;
 // Shorter paths to items that the modules above document.
 #[doc(hidden)]
 pub use {
-    ancestry::{Fork, ForkCheck, HistoryReport, Lineage, LostData, RunAncestry},
+    ancestry::{ForkCheck, LostData, RunAncestry},
     base::duration::{format_duration, parse_duration},
     base::ids::{ClusterId, IdempotencyKey, Manifest, Origin, SessionId},
     base::random::Random,
@@ -127,15 +126,18 @@ pub use {
     cluster::{LinkMeasurement, Measurements},
     cluster::{membership, quorums, status},
     encoding::EncodingError,
-    extension::{Announcement, ServiceTypes},
-    extension::{Digests, LogDigest, StateDigest},
-    extension::{ExtendedEntry, ExtendedMessage},
-    extension::{KeyLimits, KeyLimitsChange, KeyUsage},
     legacy::migrated,
     protocol::RoundId,
-    protocol::effect::{
-        Effect, ElectionPhase, Input, LeaderChange, MembershipStatus, Persist, Refusal,
-    },
+    protocol::announcement::Announcement,
+    protocol::announcement::ServiceTypes,
+    protocol::digests::Digests,
+    protocol::digests::LogDigest,
+    protocol::digests::StateDigest,
+    protocol::effect::{ElectionPhase, LeaderChange, MembershipStatus, Persist, Refusal},
+    protocol::entry::ClusterEntry,
+    protocol::key_limits::KeyLimits,
+    protocol::key_limits::KeyLimitsChange,
+    protocol::key_limits::KeyUsage,
     protocol::local::{DiskCondition, LocalMessage, ReadLevel, Resignation, Restored},
     protocol::message::{
         AcceptorMessage, ElectionMessage, Heartbeat, LearnerMessage, Promise, ProposerMessage,
@@ -143,8 +145,10 @@ pub use {
     },
     protocol::record::{PeerRun, Record, Recovered, Synced},
     protocol::routing::{Envelope, Lane, Message, RoleKind, receivers},
+    protocol::upkeep_message::UpkeepMessage,
     protocol::value::{Batch, Proposal, Value},
     protocol::{effect, local, message, record, routing, value},
+    protocol::{entry::BatchContent, fork::Fork, lineage::Lineage, upkeep_message::HistoryReport},
     roles::acceptor::AcceptorOptions,
     roles::election::detector::Detector,
     roles::election::detector::phi::PhiOptions,

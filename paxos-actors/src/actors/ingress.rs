@@ -15,9 +15,9 @@ use paxos_core::internal::CommandPlace;
 use paxos_core::membership::MEMBERS_MAX;
 use paxos_core::upkeep::{SettingRefusal, UpkeepInput};
 use paxos_core::{
-    ElectionMessage, ExtendedEntry, ExtendedMessage, FrameworkVersion, Heartbeat, Life,
-    LocalMessage, LostData, MembershipStatus, Message, NodeId, PeerRun, RunAncestry,
-    SnapshotMessage, Synced, Time,
+    ClusterEntry, ElectionMessage, FrameworkVersion, Heartbeat, Life, LocalMessage, LostData,
+    MembershipStatus, Message, NodeId, PeerRun, RunAncestry, SnapshotMessage, Synced, Time,
+    UpkeepMessage,
 };
 use paxos_net::internal::FailurePage;
 use paxos_net::protocol::{
@@ -181,7 +181,7 @@ impl Ingress {
     }
 
     /// Proposes the change of a setting, if the caller may ask for it.
-    fn change_setting(&self, caller: &Caller, change: &ExtendedEntry) -> ExtendedResponse {
+    fn change_setting(&self, caller: &Caller, change: &ClusterEntry) -> ExtendedResponse {
         if !is_admin(&caller.identity) {
             let identity = caller.identity.to_string();
             return ExtendedResponse::Refused(Refused::NotAllowed { identity });
@@ -276,6 +276,33 @@ impl Ingress {
         }
     }
 
+    fn on_upkeep_message(&self, from: NodeId, message: UpkeepMessage) {
+        let Some(peers) = self.router.peers.get() else { return };
+        // The peer repeats a message that a full mailbox drops.
+        match message {
+            UpkeepMessage::Members { configurations, settled } => {
+                self.router.on_reported_members(from, MembershipStatus { configurations, settled });
+            }
+            UpkeepMessage::Survey { round, write_time } => {
+                self.survey.try_send(SurveyMessage::Round { from, round, write_time }).ok();
+            }
+            UpkeepMessage::Surveyed(answer) => {
+                self.survey.try_send(SurveyMessage::Answer(from, answer)).ok();
+            }
+            UpkeepMessage::Drops(_) | UpkeepMessage::ProposeDrop(_)
+                if !self.router.forks.admit_messages(from) => {}
+            UpkeepMessage::Drops(message) => {
+                if let Some(state) = &self.router.actors.state {
+                    state.drops.try_send(DropInput::Message(from, message)).ok();
+                }
+            }
+            other => match UpkeepInput::of_message(from, other) {
+                Ok(input) => drop(self.router.upkeep.mailbox.try_send(ForUpkeep::Input(input))),
+                Err(report) => self.router.forks.on_report(from, &report, peers),
+            },
+        }
+    }
+
     fn limit_votes(&self, messages: &mut Vec<Message>) {
         let votes = &mut self.arrivals.lock().votes;
         let count = messages.len();
@@ -362,6 +389,11 @@ impl Service for Ingress {
     }
 
     fn messages(&self, from: NodeId, mut messages: Vec<Message>) {
+        for message in messages.extract_if(.., |message| matches!(message, Message::Upkeep(_))) {
+            if let Message::Upkeep(message) = message {
+                self.on_upkeep_message(from, *message);
+            }
+        }
         for message in &messages {
             if let Message::Snapshot(SnapshotMessage::Chunk { snapshot, offset, .. }) = message {
                 let now = self.router.clock.now();
@@ -384,33 +416,6 @@ impl Service for Ingress {
         self.router.receive(from, messages);
     }
 
-    fn extended_message(&self, from: NodeId, message: ExtendedMessage) {
-        let Some(peers) = self.router.peers.get() else { return };
-        // The peer repeats a message that a full mailbox drops.
-        match message {
-            ExtendedMessage::Members { configurations, settled } => {
-                self.router.on_reported_members(from, MembershipStatus { configurations, settled });
-            }
-            ExtendedMessage::Survey { round, write_time } => {
-                self.survey.try_send(SurveyMessage::Round { from, round, write_time }).ok();
-            }
-            ExtendedMessage::Surveyed(answer) => {
-                self.survey.try_send(SurveyMessage::Answer(from, answer)).ok();
-            }
-            ExtendedMessage::Drops(_) | ExtendedMessage::ProposeDrop(_)
-                if !self.router.forks.admit_messages(from) => {}
-            ExtendedMessage::Drops(message) => {
-                if let Some(state) = &self.router.actors.state {
-                    state.drops.try_send(DropInput::Message(from, message)).ok();
-                }
-            }
-            other => match UpkeepInput::of_message(from, other) {
-                Ok(input) => drop(self.router.upkeep.mailbox.try_send(ForUpkeep::Input(input))),
-                Err(report) => self.router.forks.on_report(from, &report, peers),
-            },
-        }
-    }
-
     fn extended_call(&self, caller: &Caller, call: ExtendedCall) -> ExtendedResponse {
         let Some(peers) = self.router.peers.get() else {
             return ExtendedResponse::Refused(Refused::Busy);
@@ -418,10 +423,10 @@ impl Service for Ingress {
         match call {
             ExtendedCall::Details => ExtendedResponse::Details(self.details(caller, peers)),
             ExtendedCall::ChangeLease(change) => {
-                self.change_setting(caller, &ExtendedEntry::Lease(change))
+                self.change_setting(caller, &ClusterEntry::Lease(change))
             }
             ExtendedCall::ChangeKeyLimits(change) => {
-                self.change_setting(caller, &ExtendedEntry::KeyLimits(change))
+                self.change_setting(caller, &ClusterEntry::KeyLimits(change))
             }
             ExtendedCall::ReportBackup(progress) => {
                 backup_calls::report(&self.router, caller, progress)

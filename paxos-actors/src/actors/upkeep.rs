@@ -1,7 +1,6 @@
 //! Runs the [`Upkeep`] of a node as an actor: readings, `handle`, effects and one timer. It
 //! contains no rules.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use actix::{Actor, ActorContext, Context, Handler, Recipient};
@@ -154,7 +153,7 @@ impl UpkeepActor {
         let router = &self.router;
         let Some(peers) = router.peers.get() else { return };
         match effect {
-            UpkeepEffect::Send(peer, message) => peers.links.send_extended(peer, &message),
+            UpkeepEffect::Send(peer, message) => peers.links.send(peer, &message.into()),
             UpkeepEffect::Local(message) => router.send_local(message),
             UpkeepEffect::Roles(input) => {
                 if let Input::Lease(length) = input {

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use paxos_core::migrated::{MigratedBatch, MigratedOperation, StoredPart, command_hash};
 use paxos_core::service::batch::{Commands, Entry};
 use paxos_core::{
-    Ballot, Batch, ExtendedEntry, NodeId, Operation, Origin, PeerRun, Reconfigure, Record, Slot,
+    Ballot, Batch, ClusterEntry, NodeId, Operation, Origin, PeerRun, Reconfigure, Record, Slot,
     Value,
 };
 use serde::Deserialize;
@@ -48,7 +48,7 @@ impl<'a> ValueConverter<'a> {
                 Value::Commands(batch) => {
                     // Bytes that are no batch only advanced the time.
                     let migrated = self.batch(*slot, &batch.bytes).unwrap_or_default();
-                    batch.bytes = ExtendedEntry::Migrated(migrated).encode();
+                    batch.bytes = ClusterEntry::Migrated(migrated).encode();
                 }
             }
         }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use actix::{Message, Recipient};
 use parking_lot::Mutex;
 use paxos_core::internal::{Descent, HistoryMark};
-use paxos_core::{ExtendedMessage, Fork, ForkCheck, HistoryReport, Lineage, NodeId, Value};
+use paxos_core::{Fork, ForkCheck, HistoryReport, Lineage, NodeId, UpkeepMessage, Value};
 
 use crate::runtime::peers::Peers;
 
@@ -77,7 +77,7 @@ impl Forks {
     pub(crate) fn send_report(&self, to: NodeId, peers: &Peers) {
         let report = self.check.lock().report();
         if let Some(report) = report {
-            peers.links.send_extended(to, &ExtendedMessage::History(report));
+            peers.links.send(to, &UpkeepMessage::History(report).into());
         }
     }
 

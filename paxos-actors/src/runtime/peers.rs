@@ -7,8 +7,8 @@ use parking_lot::Mutex;
 use paxos_core::internal::{is_forming, refuses_clients};
 use paxos_core::roles::election::successor::successors;
 use paxos_core::{
-    ExtendedMessage, Heartbeat, HostedRoles, Life, Membership, MembershipStatus, NodeId, PeerRun,
-    Slot,
+    Heartbeat, HostedRoles, Life, Membership, MembershipStatus, NodeId, PeerRun, Slot,
+    UpkeepMessage,
 };
 use paxos_net::internal::end_former_lives;
 use paxos_net::protocol::{Hello, PeerRefusal};
@@ -208,9 +208,9 @@ impl Peers {
     pub(crate) fn report_members(&self, peers: impl IntoIterator<Item = NodeId>) {
         let MembershipStatus { configurations, settled } = self.memberships.lock().learned.clone();
         if configurations.newest().0 > Slot::FIRST {
-            let message = ExtendedMessage::Members { configurations, settled };
+            let message = UpkeepMessage::Members { configurations, settled }.into();
             for peer in peers {
-                self.links.send_extended(peer, &message);
+                self.links.send(peer, &message);
             }
         }
     }

@@ -10,7 +10,7 @@ use paxos_actors::log::{Disk, LogOptions};
 use paxos_core::encoding::marks;
 use paxos_core::internal::{DropEntry, GateOptions};
 use paxos_core::{
-    Applied, Configurations, EventBufferOptions, ExtendedEntry, ForkCheck, FrameworkVersion,
+    Applied, ClusterEntry, Configurations, EventBufferOptions, ForkCheck, FrameworkVersion,
     IdempotencyKey, Learner, LearnerOptions, LogDigest, Operation, Outcome, Record, Replica, Slot,
     SnapshotSchedule, StateDigest, Time, Value,
 };
@@ -75,8 +75,8 @@ fn disk_with_a_drop() -> Machine {
     };
     let verdict = DropEntry::Verdict { slot: DROPPED, round: 0, drops: Some(0) };
     let value = |slot| match slot {
-        1 => batch(slot, ExtendedEntry::Upgrade(FrameworkVersion::V4).encode()),
-        6 => batch(slot, ExtendedEntry::Drops(verdict).encode()),
+        1 => batch(slot, ClusterEntry::Upgrade(FrameworkVersion::V4).encode()),
+        6 => batch(slot, ClusterEntry::Drops(verdict).encode()),
         _ => add(slot),
     };
     let machine = Machine::new();

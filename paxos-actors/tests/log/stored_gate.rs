@@ -3,7 +3,7 @@
 use paxos_actors::internal::StoredGate;
 use paxos_actors::log::{DiskError, Inspection, OpenError};
 use paxos_core::internal::{CommandPlace, DropEntry, GateDecision, GateOptions};
-use paxos_core::{Configurations, ExtendedEntry, FrameworkVersion, Slot};
+use paxos_core::{ClusterEntry, Configurations, FrameworkVersion, Slot};
 
 use crate::support::{CLUSTER, Machine, NODE, cut_power, identity};
 use crate::values::batch;
@@ -55,7 +55,7 @@ fn drop_a_command(machine: &Machine, stage: &mut DropStage) -> Result<(), OpenEr
     let mut stored = open(machine, 4)?;
     assert_eq!(admit(&mut stored, BAD.slot)?, GateDecision::Wait);
     let verdict = DropEntry::Verdict { slot: BAD.slot, round: 0, drops: Some(BAD.index) };
-    let value = batch(0, ExtendedEntry::Drops(verdict).encode());
+    let value = batch(0, ClusterEntry::Drops(verdict).encode());
     stored.update(|gate| gate.on_chosen(BAD.slot.next(), &value))?;
     *stage = DropStage::SawVerdict;
     assert_eq!(admit(&mut stored, BAD.slot)?, GateDecision::RunWatched);
@@ -178,7 +178,7 @@ fn a_replica_follows_a_verdict_only_when_it_has_space_to_store_it() {
     fail_twice(&machine, &mut DropStage::Begun).unwrap();
     let mut stored = open(&machine, 3).unwrap();
     let verdict = DropEntry::Verdict { slot: BAD.slot, round: 0, drops: Some(BAD.index) };
-    let value = batch(0, ExtendedEntry::Drops(verdict).encode());
+    let value = batch(0, ClusterEntry::Drops(verdict).encode());
     stored.update(|gate| gate.on_chosen(BAD.slot.next(), &value)).unwrap();
     machine.at().faults.no_space = true;
     assert_eq!(admit(&mut stored, BAD.slot).unwrap(), GateDecision::Wait);

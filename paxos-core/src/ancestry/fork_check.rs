@@ -3,12 +3,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
-
-use super::fork::{Fork, ForkEvidence};
-use super::lineage::{Descent, Lineage, Tip};
 use crate::base::ids::{NodeId, Slot};
 use crate::cluster::membership::Membership;
+use crate::protocol::fork::{Fork, ForkEvidence};
+use crate::protocol::lineage::{Descent, Lineage};
+use crate::protocol::upkeep_message::HistoryReport;
 use crate::protocol::value::Value;
 
 /// A witness takes at most this many forks from a report. A replica has one for each member.
@@ -33,14 +32,6 @@ pub struct ForkCheck {
     fetched: Option<Lineage>,
     forks: BTreeMap<NodeId, Fork>,
     has_changed: bool,
-}
-
-/// The report of a [`ForkCheck`] for its peers.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct HistoryReport {
-    tip: Tip,
-    date: Option<Duration>,
-    forks: Vec<Fork>,
 }
 
 impl ForkCheck {

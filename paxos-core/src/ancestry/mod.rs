@@ -4,17 +4,13 @@
 //! quorum can choose new values for slots that another node has applied: the history *forks*.
 //!
 //! - [`RunAncestry`] lets a peer recognise the old disk.
-//! - [`Lineage`] shows whether one history continues another.
+//! - [`Lineage`](crate::Lineage) shows whether one history continues another.
 //! - [`ForkCheck`] stops one side of a fork before it loses anything.
 
-mod fork;
 mod fork_check;
-pub(crate) mod lineage;
 mod runs;
 
-pub use fork::Fork;
-pub use fork_check::{ForkCheck, HistoryReport};
-pub use lineage::Lineage;
+pub use fork_check::ForkCheck;
 pub use runs::{LostData, RunAncestry};
 
 #[cfg(test)]

@@ -1,13 +1,14 @@
 use std::time::Duration;
 
-use super::lineage::{Descent, EPOCHS_MAX};
 use super::runs::RUNS_MAX;
 use super::*;
 use crate::base::ids::{Ballot, NodeId, Slot, Time};
 use crate::base::random::Random;
 use crate::cluster::membership::Membership;
-use crate::extension::ExtendedEntry;
-use crate::extension::announcement::Announcement;
+use crate::protocol::announcement::Announcement;
+use crate::protocol::entry::ClusterEntry;
+use crate::protocol::lineage::Lineage;
+use crate::protocol::lineage::{Descent, EPOCHS_MAX};
 use crate::protocol::record::{PeerRun, Synced};
 use crate::protocol::value::{Batch, Value};
 
@@ -71,7 +72,7 @@ fn a_log_continues_exactly_its_prefixes() {
 #[test]
 fn a_ballot_that_is_used_again_begins_another_epoch() {
     let date = Duration::from_secs(5);
-    let bytes = ExtendedEntry::Announce(Announcement { date, types: None }).encode();
+    let bytes = ClusterEntry::Announce(Announcement { date, types: None }).encode();
     let mut again = lineage(&[1]);
     again.push(&Value::Commands(Batch { stamp: Time(0), by: ballot(1), bytes }));
     assert_eq!(again.compare(&lineage(&[1, 1])), Descent::Forks);

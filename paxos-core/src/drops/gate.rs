@@ -10,7 +10,7 @@ use crate::base::ids::{NodeId, Slot, Time};
 use crate::base::life::Life;
 use crate::base::version::FrameworkVersion;
 use crate::cluster::membership::Configurations;
-use crate::extension::drops::{CommandPlace, DropEntry, DropMessage, SlotHold};
+use crate::protocol::drops::{CommandPlace, DropEntry, DropMessage, SlotHold};
 use crate::protocol::value::Value;
 
 /// Snapshots and ledgers list all drops, so a cluster drops no further command after this many.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::base::ids::{NodeId, Slot};
-use crate::extension::drops::{DropEntry, DropMessage};
+use crate::protocol::drops::{DropEntry, DropMessage};
 use crate::service::drop_history::DropRecord;
 
 /// An effect of the gate, or its status.

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use crate::base::ids::Slot;
-use crate::extension::drops::CommandPlace;
+use crate::protocol::drops::CommandPlace;
 
 /// How far a replica has come. It is written after each slot without a sync, so it outlives the
 /// process but not a loss of power.

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use crate::base::ids::Slot;
-use crate::extension::ExtendedEntry;
-use crate::extension::drops::{CommandPlace, DropEntry};
+use crate::protocol::drops::{CommandPlace, DropEntry};
+use crate::protocol::entry::{BatchContent, ClusterEntry};
 use crate::protocol::value::Value;
 
 /// The valid verdicts of each slot. They are right for a slot if no value after it was left out.
@@ -18,7 +18,7 @@ impl LoggedVerdicts {
     /// Takes the next chosen value. Returns its entry if it is about drops.
     pub fn add(&mut self, value: &Value) -> Option<DropEntry> {
         let Value::Commands(batch) = value else { return None };
-        let ExtendedEntry::Drops(entry) = ExtendedEntry::decode(&batch.bytes)? else { return None };
+        let BatchContent::Entry(ClusterEntry::Drops(entry)) = batch.content() else { return None };
         match entry {
             DropEntry::Verdict { slot, round, drops } if round == self.round(slot) => {
                 let drops = if self.is_sealed(slot) { None } else { drops };

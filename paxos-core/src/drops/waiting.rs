@@ -7,7 +7,7 @@ use super::stored::SlotAttempt;
 use crate::base::ids::{NodeId, Time};
 use crate::base::life::Life;
 use crate::cluster::membership::Configurations;
-use crate::extension::drops::SlotHold;
+use crate::protocol::drops::SlotHold;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct WaitingRound {

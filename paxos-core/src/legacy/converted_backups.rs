@@ -9,7 +9,7 @@ use std::borrow::Cow;
 use bytes::Bytes;
 
 use crate::base::version::{FrameworkVersion, VersionEnvelope};
-use crate::extension::ExtendedEntry;
+use crate::protocol::entry::ClusterEntry;
 use crate::protocol::value::{Batch, Value};
 use crate::service::batch::Commands;
 use crate::service::replica::value_hash::{
@@ -43,7 +43,7 @@ pub fn original_snapshot(mut snapshot: Vec<u8>) -> Vec<u8> {
 
 fn original_entry(bytes: &[u8]) -> Option<Bytes> {
     if VersionEnvelope::split(bytes).is_some() && bytes == padded_switch() {
-        return Some(ExtendedEntry::Upgrade(FrameworkVersion::V4).encode());
+        return Some(ClusterEntry::Upgrade(FrameworkVersion::V4).encode());
     }
     if postcard::from_bytes(bytes) != Ok(NO_GATEWAY) {
         return None;
@@ -60,7 +60,7 @@ mod tests {
     use super::*;
     use crate::base::ids::{Ballot, IdempotencyKey, NodeId, Origin, Slot, Time};
     use crate::cluster::membership::{Configurations, Membership};
-    use crate::extension::drops::DropEntry;
+    use crate::protocol::drops::DropEntry;
     use crate::protocol::value::Proposal;
     use crate::service::batch::{Entry, Operation, encode};
     use crate::service::replica::Replica;
@@ -85,7 +85,7 @@ mod tests {
     }
 
     fn switch_to(version: FrameworkVersion) -> Value {
-        Proposal::Commands(ExtendedEntry::Upgrade(version).encode()).stamped(Time(1), Ballot::ZERO)
+        Proposal::Commands(ClusterEntry::Upgrade(version).encode()).stamped(Time(1), Ballot::ZERO)
     }
 
     fn command() -> Value {
@@ -128,7 +128,7 @@ mod tests {
     #[test]
     fn version_3_passes_all_entries_about_drops_except_a_drop() {
         let value = |entry| {
-            Proposal::Commands(ExtendedEntry::Drops(entry).encode()).stamped(Time(2), Ballot::ZERO)
+            Proposal::Commands(ClusterEntry::Drops(entry).encode()).stamped(Time(2), Ballot::ZERO)
         };
         let verdict = |drops| value(DropEntry::Verdict { slot: Slot(300), round: 1, drops });
         let started = value(DropEntry::Started { node: NodeId(2), incarnation: u64::MAX });

@@ -68,7 +68,7 @@ pub enum Input {
     Lease(Duration),
     /// The last [`Effect::StoreLease`] is durable.
     LeaseStored,
-    /// The priority of this node, or [`crate::ExtendedMessage::Priority`] of a peer.
+    /// The priority of this node, or [`crate::UpkeepMessage::Priority`] of a peer.
     Priority {
         /// The node.
         node: NodeId,
@@ -87,7 +87,7 @@ pub enum Input {
     Exports(Vec<Manifest>),
     /// The election role has reported [`Effect::Beat`]. Only the proposer needs it.
     Beat,
-    /// From now on, this node [announces](crate::ExtendedEntry::Announce) the date in each of its
+    /// From now on, this node [announces](crate::ClusterEntry::Announce) the date in each of its
     /// leaderships, and repeats a refused announcement. The proposer refuses commands that would
     /// overtake one.
     AnnouncesDates,

@@ -8,6 +8,7 @@ use crate::protocol::local::LocalMessage;
 use crate::protocol::message::{
     AcceptorMessage, ElectionMessage, LearnerMessage, ProposerMessage, SnapshotMessage,
 };
+use crate::protocol::upkeep_message::UpkeepMessage;
 
 /// A message with its sender and receiver. Roles of one node use envelopes too, with the same node
 /// as sender and receiver.
@@ -44,6 +45,16 @@ pub enum Message {
     /// Between the roles of one node. It is never encoded, so a peer cannot send it.
     #[serde(skip)]
     Local(LocalMessage),
+    /// To the parts of a node beside its roles. The codec sends it in a
+    /// [`VersionEnvelope`](crate::VersionEnvelope).
+    #[serde(skip)]
+    Upkeep(Box<UpkeepMessage>),
+}
+
+impl From<UpkeepMessage> for Message {
+    fn from(message: UpkeepMessage) -> Self {
+        Message::Upkeep(Box::new(message))
+    }
 }
 
 /// The roles of the receiving node that handle a message. Only this function connects the roles:
@@ -58,6 +69,7 @@ pub fn receivers(message: &Message) -> &'static [RoleKind] {
         Message::Election(ElectionMessage::Heartbeat(_)) => &[Election, Learner],
         Message::Election(_) => &[Election],
         Message::Snapshot(_) => &[SnapshotSync],
+        Message::Upkeep(_) => &[],
         Message::Local(message) => match message {
             LocalMessage::Propose { .. }
             | LocalMessage::ConfirmRead { .. }

@@ -58,6 +58,7 @@ impl Display for Message {
             Message::Election(message) => message.fmt(f),
             Message::Snapshot(message) => message.fmt(f),
             Message::Local(message) => message.fmt(f),
+            Message::Upkeep(message) => write!(f, "{message:?}"),
         }
     }
 }

@@ -74,7 +74,7 @@ pub struct Batch {
     pub stamp: Time,
     /// The ballot of that leader. A later leader that proposes the batch again does not change it.
     pub by: Ballot,
-    /// An encoded [`crate::service::batch::Commands`] or [`crate::ExtendedEntry`].
+    /// An encoded [`crate::service::batch::Commands`] or [`crate::ClusterEntry`].
     #[serde(with = "payload")]
     pub bytes: Bytes,
 }

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use twox_hash::XxHash3_64;
 
 use crate::base::ids::Time;
-use crate::extension::drops::CommandPlace;
+use crate::protocol::drops::CommandPlace;
 use crate::service::context::Context;
 
 /// After its verdict, the same command of the same caller is refused for this long.

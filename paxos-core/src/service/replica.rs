@@ -33,7 +33,6 @@ use self::recent_batches::RecentBatches;
 use self::snapshot::ReplicaExtension;
 use self::types::CompactData;
 use self::value_hash::hash_after;
-use crate::ancestry::Lineage;
 use crate::base::ids::{Ballot, Origin, SessionId, Slot, Time};
 use crate::base::payload;
 use crate::base::version::FrameworkVersion;
@@ -41,11 +40,12 @@ use crate::cluster::lease_setting::LeaseSetting;
 use crate::cluster::membership::{Configurations, Reconfigure};
 use crate::encoding::survey::ContentHash;
 use crate::encoding::{Encoding, marks};
-use crate::extension::ExtendedEntry;
-use crate::extension::announcement::Announcement;
-use crate::extension::digests::LogDigest;
-use crate::extension::drops::{CommandPlace, DropEntry};
 use crate::legacy::keyed_replies::KeyedReplies;
+use crate::protocol::announcement::Announcement;
+use crate::protocol::digests::LogDigest;
+use crate::protocol::drops::{CommandPlace, DropEntry};
+use crate::protocol::entry::{BatchContent, ClusterEntry};
+use crate::protocol::lineage::Lineage;
 use crate::protocol::local::{LocalMessage, Restored};
 use crate::protocol::value::{Batch, Value};
 use crate::service::access::{Access, AccessContext};
@@ -313,7 +313,7 @@ impl<S: StateMachine> Replica<S> {
             && self.version_in(self.next) == self.version_in(self.next.next())
             && self.next_deadline().is_none_or(|at| self.extension.offsets.stamp(at) > stamp)
             && (!has_keys || stamp.since(self.stamp) <= SMALL_TIME_STEP)
-            && ExtendedEntry::decode(&batch.bytes).is_none()
+            && !matches!(batch.content(), BatchContent::Entry(_))
     }
 
     /// Applies the next slot.
@@ -345,9 +345,10 @@ impl<S: StateMachine> Replica<S> {
         let mut applied = match value {
             Value::Noop => Applied::default(),
             Value::Reconfigure(change) => self.reconfigure(slot, change),
-            Value::Commands(batch) => match ExtendedEntry::decode(&batch.bytes) {
-                Some(entry) => self.run_entry(slot, batch, entry)?,
-                None => self.run_batch(slot, batch, watch)?,
+            Value::Commands(batch) => match batch.content() {
+                BatchContent::Tick => self.run_tick(slot, batch),
+                BatchContent::Commands(bytes) => self.run_batch(slot, batch, bytes, watch)?,
+                BatchContent::Entry(entry) => self.run_entry(slot, batch, entry)?,
             },
         };
         self.upgrade_service(slot, version, &mut applied.events);
@@ -395,12 +396,12 @@ impl<S: StateMachine> Replica<S> {
         &mut self,
         slot: Slot,
         batch: &Batch,
-        entry: ExtendedEntry,
+        entry: ClusterEntry,
     ) -> Result<Applied, Undecodable> {
         let since = entry.since();
         match entry {
-            ExtendedEntry::Migrated(migrated) => self.run_migrated(slot, batch, &migrated),
-            ExtendedEntry::Announce(Announcement { date, types }) => {
+            ClusterEntry::Migrated(migrated) => self.run_migrated(slot, batch, &migrated),
+            ClusterEntry::Announce(Announcement { date, types }) => {
                 self.framework = self.framework.max(since);
                 if let Some(types) = types
                     && !self.extension.offsets.is_late(batch)
@@ -412,46 +413,47 @@ impl<S: StateMachine> Replica<S> {
                 self.run_timers(self.context(slot, "", &mut events), batch);
                 Ok(Applied { events, ..Applied::default() })
             }
-            ExtendedEntry::Lease(change) => {
+            ClusterEntry::Lease(change) => {
                 self.extension.lease = self.extension.lease.changed(change);
-                self.run_entry(slot, batch, ExtendedEntry::Upgrade(since))
+                self.run_entry(slot, batch, ClusterEntry::Upgrade(since))
             }
-            ExtendedEntry::KeyLimits(change) => {
+            ClusterEntry::KeyLimits(change) => {
                 self.keys.change_limits(change);
-                self.run_entry(slot, batch, ExtendedEntry::Upgrade(since))
+                self.run_entry(slot, batch, ClusterEntry::Upgrade(since))
             }
-            ExtendedEntry::Drops(entry) => {
-                let mut events = Vec::new();
-                self.advance_time(self.context(slot, "", &mut events), batch);
+            ClusterEntry::Drops(entry) => {
+                let applied = self.run_tick(slot, batch);
                 if let DropEntry::Verdict { slot, drops: Some(index), .. } = entry {
                     self.drops.on_verdict(CommandPlace { slot, index }, self.time());
                 }
-                Ok(Applied { events, ..Applied::default() })
+                Ok(applied)
             }
-            ExtendedEntry::Upgrade(version) => {
-                let mut events = Vec::new();
-                self.advance_time(self.context(slot, "", &mut events), batch);
+            ClusterEntry::Upgrade(version) => {
+                let applied = self.run_tick(slot, batch);
                 self.framework = self.framework.max(version);
-                Ok(Applied { events, ..Applied::default() })
+                Ok(applied)
             }
         }
+    }
+
+    /// Advances replicated time, and runs the timers that are due.
+    fn run_tick(&mut self, slot: Slot, batch: &Batch) -> Applied {
+        let mut events = Vec::new();
+        self.advance_time(self.context(slot, "", &mut events), batch);
+        Applied { events, ..Applied::default() }
     }
 
     fn run_batch(
         &mut self,
         slot: Slot,
         batch: &Batch,
+        bytes: &[u8],
         mut watch: Option<CommandWatch<'_, S>>,
     ) -> Result<Applied, Undecodable> {
         let mut events = Vec::new();
-        if batch.bytes.is_empty() {
-            // The leader proposed this batch only to advance replicated time.
-            self.advance_time(self.context(slot, "", &mut events), batch);
-            return Ok(Applied { events, ..Applied::default() });
-        }
         let undecodable = Undecodable { slot };
         let Commands { origin, identities, entries } =
-            Commands::decode(&batch.bytes).ok_or(undecodable)?;
+            Commands::decode(bytes).ok_or(undecodable)?;
         let mut operations = Vec::with_capacity(entries.len());
         for entry in entries {
             let operation = Decoded::of(entry.operation, |bytes| self.decode_command(bytes));

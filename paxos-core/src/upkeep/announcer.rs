@@ -7,8 +7,8 @@ use super::allowance::Allowance;
 use super::replica_report::ReplicaSummary;
 use super::status::DateError;
 use crate::base::ids::{Ballot, NodeId, Slot, Time};
-use crate::extension::ExtendedEntry;
-use crate::extension::announcement::{Announcement, ServiceTypes};
+use crate::protocol::announcement::{Announcement, ServiceTypes};
+use crate::protocol::entry::ClusterEntry;
 use crate::protocol::local::LocalMessage;
 use crate::protocol::value::Proposal;
 
@@ -37,7 +37,7 @@ const CORRECTIONS_AT_ONCE: u32 = 4;
 /// After a refusal, the next proposal waits this long.
 pub(super) const RETRY: Duration = Duration::from_millis(10);
 
-/// The part of a node that proposes [`ExtendedEntry::Announce`]. The driver calls
+/// The part of a node that proposes [`ClusterEntry::Announce`]. The driver calls
 /// [`propose`](Self::propose) when the node is elected, before any command, and then periodically.
 ///
 /// The date is the median of the clocks that have reported within 5 s, so wrong clocks have no
@@ -103,7 +103,7 @@ impl Announcer {
         }
     }
 
-    /// A peer has sent [`ExtendedMessage::Date`](crate::ExtendedMessage::Date).
+    /// A peer has sent [`UpkeepMessage::Date`](crate::UpkeepMessage::Date).
     pub fn on_date(&mut self, now: Time, peer: NodeId, date: Duration) {
         self.peers.insert(peer, Reading { date, at: now });
         self.doubted.remove(&peer);
@@ -239,7 +239,7 @@ impl Announcer {
         self.slot = None;
         self.proposed = Some(((ballot, version), Reading { date, at: now }));
         let types = (last.is_none() && version == self.types.version).then(|| self.types.clone());
-        let entry = ExtendedEntry::Announce(Announcement { date, types });
+        let entry = ClusterEntry::Announce(Announcement { date, types });
         Some(LocalMessage::Propose { ticket: 0, proposal: Proposal::Commands(entry.encode()) })
     }
 

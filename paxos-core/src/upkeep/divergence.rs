@@ -6,7 +6,7 @@ use std::ops::Range;
 
 use crate::base::ids::{NodeId, Slot};
 use crate::encoding::survey::ContentHash;
-use crate::extension::digests::{Digests, LogDigest, StateDigest};
+use crate::protocol::digests::{Digests, LogDigest, StateDigest};
 
 /// A node remembers the hashes of this many slots. It cannot check a peer that lags by more.
 const HISTORY_MAX: usize = 1 << 16;

@@ -7,8 +7,9 @@ use super::Upkeep;
 use super::routing::{Duty, Readings, UpkeepEffect};
 use crate::cluster::membership::MEMBERS_MAX;
 use crate::drops::output::DropOutput;
-use crate::extension::drops::DropEntry;
-use crate::extension::{ExtendedEntry, ExtendedMessage};
+use crate::protocol::drops::DropEntry;
+use crate::protocol::entry::ClusterEntry;
+use crate::protocol::upkeep_message::UpkeepMessage;
 
 /// All holders repeat their verdict. A leader proposes the same one again after this time.
 const REPEAT_AFTER: Duration = Duration::from_millis(500);
@@ -24,10 +25,10 @@ impl Upkeep {
             DropOutput::Status(status) => self.status.drops = status,
             _ if readings.has_stopped => {}
             DropOutput::Send(peer, message) => {
-                out.push(UpkeepEffect::Send(peer, ExtendedMessage::Drops(message)));
+                out.push(UpkeepEffect::Send(peer, UpkeepMessage::Drops(message)));
             }
             DropOutput::Broadcast(message) => {
-                let message = ExtendedMessage::Drops(message);
+                let message = UpkeepMessage::Drops(message);
                 out.extend(self.peers().map(|peer| UpkeepEffect::Send(peer, message.clone())));
             }
             // A seal gives up drops. A follower needs none: its leader will complete the slot.
@@ -36,7 +37,7 @@ impl Upkeep {
             }
             DropOutput::Propose(entry) => match self.status.leader {
                 Some(leader) if leader.node != self.options.me => {
-                    out.push(UpkeepEffect::Send(leader.node, ExtendedMessage::ProposeDrop(entry)));
+                    out.push(UpkeepEffect::Send(leader.node, UpkeepMessage::ProposeDrop(entry)));
                 }
                 _ => self.propose_drop(readings, entry, out),
             },
@@ -55,7 +56,7 @@ impl Upkeep {
             && !self.drop_entries.contains_key(&entry)
         {
             self.drop_entries.insert(entry, readings.now);
-            let bytes = ExtendedEntry::Drops(entry).encode();
+            let bytes = ClusterEntry::Drops(entry).encode();
             out.push(UpkeepEffect::Local(Duty::Drops.propose(bytes)));
         }
     }

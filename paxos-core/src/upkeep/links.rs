@@ -4,8 +4,9 @@ use super::Upkeep;
 use super::routing::{Duty, Paths, Readings, UpkeepEffect};
 use crate::base::version::FrameworkVersion;
 use crate::cluster::measurements::{LinkMeasurement, Measurements};
-use crate::extension::{ExtendedEntry, ExtendedMessage};
 use crate::protocol::effect::Input;
+use crate::protocol::entry::ClusterEntry;
+use crate::protocol::upkeep_message::UpkeepMessage;
 
 impl Upkeep {
     pub(super) fn on_measured(
@@ -54,9 +55,9 @@ impl Upkeep {
         out.extend(self.peers().map(|peer| UpkeepEffect::Send(peer, self.priority())));
     }
 
-    pub(super) fn priority(&self) -> ExtendedMessage {
+    pub(super) fn priority(&self) -> UpkeepMessage {
         let reaches_quorum = self.reaches_quorum;
-        ExtendedMessage::Priority { priority: self.options.priority, reaches_quorum }
+        UpkeepMessage::Priority { priority: self.options.priority, reaches_quorum }
     }
 
     /// Passes the length of leases from the replica to the roles.
@@ -86,7 +87,7 @@ impl Upkeep {
             && !self.is_forming();
         let quorum = if may_propose { quorum } else { None };
         if let Some(change) = self.tuner.propose(readings.now, replica.lease, quorum) {
-            let proposal = Duty::Setting.propose(ExtendedEntry::Lease(change).encode());
+            let proposal = Duty::Setting.propose(ClusterEntry::Lease(change).encode());
             out.push(UpkeepEffect::Local(proposal));
         }
     }

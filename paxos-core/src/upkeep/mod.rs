@@ -42,11 +42,11 @@ use self::routing::Duty;
 use crate::base::ids::{Ballot, NodeId, Slot, Time};
 use crate::base::version::FrameworkVersion;
 use crate::cluster::formation::refuses_clients;
-use crate::extension::ExtendedMessage;
-use crate::extension::announcement::ServiceTypes;
-use crate::extension::drops::DropEntry;
+use crate::protocol::announcement::ServiceTypes;
+use crate::protocol::drops::DropEntry;
 use crate::protocol::effect::{Input, LeaderChange, MembershipStatus};
 use crate::protocol::local::{DiskCondition, LocalMessage};
+use crate::protocol::upkeep_message::UpkeepMessage;
 use crate::service::snapshot_schedule::Turn;
 
 /// How often a node sends its date, hashes, history and priority, and repeats its condition.
@@ -222,7 +222,7 @@ impl Upkeep {
             UpkeepInput::Measured(measured) => self.on_measured(readings, measured, out),
             // The first election and the first leader need these before the next report.
             UpkeepInput::LinkUp(peer) => out.extend([
-                UpkeepEffect::Send(peer, ExtendedMessage::Date(readings.date)),
+                UpkeepEffect::Send(peer, UpkeepMessage::Date(readings.date)),
                 UpkeepEffect::ReportHistory(peer),
                 UpkeepEffect::Send(peer, self.priority()),
             ]),
@@ -261,32 +261,32 @@ impl Upkeep {
         &mut self,
         readings: Readings,
         from: NodeId,
-        message: ExtendedMessage,
+        message: UpkeepMessage,
         out: &mut Vec<UpkeepEffect>,
     ) {
         match message {
-            ExtendedMessage::Date(date) => {
+            UpkeepMessage::Date(date) => {
                 self.announcer.on_report(readings.now, readings.date, from, date);
             }
-            ExtendedMessage::Digests(digests) => {
+            UpkeepMessage::Digests(digests) => {
                 let found = self.divergence.on_report(from, &digests);
                 out.extend(found.into_iter().map(UpkeepEffect::Diverged));
                 self.list_alarms();
             }
-            ExtendedMessage::Priority { priority, reaches_quorum } => {
+            UpkeepMessage::Priority { priority, reaches_quorum } => {
                 let input = Input::Priority { node: from, priority, reaches_quorum };
                 out.push(UpkeepEffect::RolesIfIdle(input));
             }
-            ExtendedMessage::AskVersions { .. } | ExtendedMessage::Versions { .. } => {
+            UpkeepMessage::AskVersions { .. } | UpkeepMessage::Versions { .. } => {
                 let answer = self.upgrader.on_message(from, &message);
                 out.extend(answer.map(|answer| UpkeepEffect::Send(from, answer)));
             }
-            ExtendedMessage::ProposeDrop(entry) => self.propose_drop(readings, entry, out),
-            ExtendedMessage::History(_)
-            | ExtendedMessage::Drops(_)
-            | ExtendedMessage::Members { .. }
-            | ExtendedMessage::Survey { .. }
-            | ExtendedMessage::Surveyed(_) => {}
+            UpkeepMessage::ProposeDrop(entry) => self.propose_drop(readings, entry, out),
+            UpkeepMessage::History(_)
+            | UpkeepMessage::Drops(_)
+            | UpkeepMessage::Members { .. }
+            | UpkeepMessage::Survey { .. }
+            | UpkeepMessage::Surveyed(_) => {}
         }
     }
 
@@ -336,9 +336,9 @@ impl Upkeep {
             _ => None,
         };
         self.list_alarms();
-        let digests = self.divergence.report().map(ExtendedMessage::Digests);
+        let digests = self.divergence.report().map(UpkeepMessage::Digests);
         for peer in self.peers() {
-            out.push(UpkeepEffect::Send(peer, ExtendedMessage::Date(readings.date)));
+            out.push(UpkeepEffect::Send(peer, UpkeepMessage::Date(readings.date)));
             out.push(UpkeepEffect::ReportHistory(peer));
             out.extend(digests.clone().map(|digests| UpkeepEffect::Send(peer, digests)));
         }

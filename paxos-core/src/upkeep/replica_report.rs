@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::base::ids::{Ballot, Slot, Time};
 use crate::base::version::FrameworkVersion;
 use crate::cluster::lease_setting::LeaseSetting;
-use crate::extension::digests::LogDigest;
+use crate::protocol::digests::LogDigest;
 use crate::protocol::value::Value;
 use crate::service::replica::{AcceptedEncodings, Replica};
 use crate::service::state_machine::StateMachine;

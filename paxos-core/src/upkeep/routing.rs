@@ -5,11 +5,11 @@
 //! |---|---|---|
 //! | a role | an effect for which [`UpkeepInput::of_effect`] succeeds | upkeep |
 //! | the proposer | [`Effect::Stamps`](crate::Effect::Stamps) | upkeep |
-//! | a peer | an extended message, except for the following ones | upkeep |
-//! | a peer | [`ExtendedMessage::History`] | the fork check, at once |
-//! | a peer | [`ExtendedMessage::Members`] | the links; on a witness also election and upkeep |
-//! | a peer | [`ExtendedMessage::Survey`] and its answer | the gateway |
-//! | a peer | [`ExtendedMessage::Drops`] | the replica |
+//! | a peer | an [`UpkeepMessage`], except for the following ones | upkeep |
+//! | a peer | [`UpkeepMessage::History`] | the fork check, at once |
+//! | a peer | [`UpkeepMessage::Members`] | the links; on a witness also election and upkeep |
+//! | a peer | [`UpkeepMessage::Survey`] and its answer | the gateway |
+//! | a peer | [`UpkeepMessage::Drops`] | the replica |
 //! | replica, snapshot store, log, links | the other inputs | upkeep |
 //! | upkeep | each [`UpkeepEffect`] | the part that its variant names |
 
@@ -18,16 +18,16 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::replica_report::ReplicaReport;
-use crate::ancestry::HistoryReport;
 use crate::base::ids::{NodeId, Slot, Time};
 use crate::base::version::FrameworkVersion;
 use crate::cluster::measurements::{LinkMeasurement, Measurements};
 use crate::drops::output::DropOutput;
-use crate::extension::ExtendedMessage;
-use crate::extension::digests::StateDigest;
-use crate::extension::key_limits::KeyUsage;
+use crate::protocol::digests::StateDigest;
 use crate::protocol::effect::{Effect, Input, LeaderChange, MembershipStatus};
+use crate::protocol::key_limits::KeyUsage;
 use crate::protocol::local::{DiskCondition, LocalMessage};
+use crate::protocol::upkeep_message::HistoryReport;
+use crate::protocol::upkeep_message::UpkeepMessage;
 use crate::protocol::value::Proposal;
 use crate::upkeep::divergence::Divergence;
 
@@ -65,7 +65,7 @@ pub enum UpkeepInput {
     /// The link to a peer has come up.
     LinkUp(NodeId),
     /// A message of a peer. It may be dropped, because the peer repeats it.
-    Message(NodeId, ExtendedMessage),
+    Message(NodeId, UpkeepMessage),
     /// The election role reports its leader.
     Leader(LeaderChange),
     /// The learner reports its memberships. On a witness, a peer has reported the newest one.
@@ -123,9 +123,9 @@ impl UpkeepInput {
     /// # Errors
     /// A report for the [`ForkCheck`](crate::ForkCheck). It must arrive there before the roles get
     /// the next message of that peer.
-    pub fn of_message(from: NodeId, message: ExtendedMessage) -> Result<Self, HistoryReport> {
+    pub fn of_message(from: NodeId, message: UpkeepMessage) -> Result<Self, HistoryReport> {
         match message {
-            ExtendedMessage::History(report) => Err(report),
+            UpkeepMessage::History(report) => Err(report),
             other => Ok(Self::Message(from, other)),
         }
     }
@@ -136,7 +136,7 @@ impl UpkeepInput {
 #[non_exhaustive]
 pub enum UpkeepEffect {
     /// To a peer.
-    Send(NodeId, ExtendedMessage),
+    Send(NodeId, UpkeepMessage),
     /// To the roles that [`receivers`](crate::receivers) names.
     Local(LocalMessage),
     /// To every role.

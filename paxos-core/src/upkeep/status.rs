@@ -12,8 +12,8 @@ use crate::base::version::FrameworkVersion;
 use crate::cluster::lease_setting::{LeaseChange, LeaseSetting};
 use crate::cluster::measurements::Measurements;
 use crate::drops::output::DropStatus;
-use crate::extension::ExtendedEntry;
-use crate::extension::key_limits::KeyUsage;
+use crate::protocol::entry::ClusterEntry;
+use crate::protocol::key_limits::KeyUsage;
 use crate::protocol::local::LocalMessage;
 use crate::service::snapshot_schedule::Turn;
 
@@ -119,15 +119,15 @@ impl UpkeepStatus {
     /// The answer to the operator.
     pub fn propose_setting(
         &self,
-        change: &ExtendedEntry,
+        change: &ClusterEntry,
         is_log_full: bool,
     ) -> Result<LocalMessage, SettingRefusal> {
         let is_valid = match change {
-            ExtendedEntry::Lease(LeaseChange::Fix(length)) => {
+            ClusterEntry::Lease(LeaseChange::Fix(length)) => {
                 length.is_zero() || (LeaseSetting::MIN..=LeaseSetting::MAX).contains(length)
             }
-            ExtendedEntry::KeyLimits(change) => change.is_valid(),
-            other => *other == ExtendedEntry::Lease(LeaseChange::Follow),
+            ClusterEntry::KeyLimits(change) => change.is_valid(),
+            other => *other == ClusterEntry::Lease(LeaseChange::Follow),
         };
         if !is_valid || self.required < FrameworkVersion::V2 {
             return Err(SettingRefusal::Unsupported);

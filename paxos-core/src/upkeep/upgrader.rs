@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use crate::base::ids::{Ballot, NodeId, Time};
 use crate::base::version::FrameworkVersion;
-use crate::extension::{ExtendedEntry, ExtendedMessage};
 use crate::protocol::effect::{ElectionPhase, LeaderChange, MembershipStatus};
+use crate::protocol::entry::ClusterEntry;
 use crate::protocol::local::LocalMessage;
+use crate::protocol::upkeep_message::UpkeepMessage;
 use crate::protocol::value::Proposal;
 
 /// The length of a round, and the time between two proposals. It must exceed every round trip.
@@ -17,7 +18,7 @@ const INTERVAL: Duration = Duration::from_secs(2);
 ///
 /// While the node offers a higher version than the cluster requires, it asks its peers for their
 /// versions in rounds. If all members offer a higher version in one round, the leader proposes
-/// [`ExtendedEntry::Upgrade`]. A witness applies no slots, and learns the result from the answers.
+/// [`ClusterEntry::Upgrade`]. A witness applies no slots, and learns the result from the answers.
 ///
 /// Invariant: the switch begins only if all members ran a new program at the same moment, the start
 /// of a round. So every node can go back to its old program as long as one member has an old one.
@@ -90,18 +91,14 @@ impl Upgrader {
     }
 
     /// Handles a message of a peer, and returns the answer.
-    pub fn on_message(
-        &mut self,
-        from: NodeId,
-        message: &ExtendedMessage,
-    ) -> Option<ExtendedMessage> {
+    pub fn on_message(&mut self, from: NodeId, message: &UpkeepMessage) -> Option<UpkeepMessage> {
         match *message {
-            ExtendedMessage::AskVersions { round } => Some(ExtendedMessage::Versions {
+            UpkeepMessage::AskVersions { round } => Some(UpkeepMessage::Versions {
                 round,
                 offered: self.offered,
                 required: self.required,
             }),
-            ExtendedMessage::Versions { round, offered, required } => {
+            UpkeepMessage::Versions { round, offered, required } => {
                 self.required = self.required.max(required.min(FrameworkVersion::LATEST));
                 if round == self.round {
                     self.record_offer(from, offered);
@@ -113,7 +110,7 @@ impl Upgrader {
     }
 
     /// Starts a round if one is due, and returns the question for all peers.
-    pub fn ask(&mut self, now: Time, known: &MembershipStatus) -> Option<ExtendedMessage> {
+    pub fn ask(&mut self, now: Time, known: &MembershipStatus) -> Option<UpkeepMessage> {
         if self.required >= self.offered || now < self.ask_at {
             return None;
         }
@@ -121,7 +118,7 @@ impl Upgrader {
         self.round.1 += 1;
         self.offers = needed(known).into_iter().map(|node| (node, None)).collect();
         self.record_offer(self.me, self.offered);
-        Some(ExtendedMessage::AskVersions { round: self.round })
+        Some(UpkeepMessage::AskVersions { round: self.round })
     }
 
     /// The message that makes the proposer of this node propose the switch, if that is due.
@@ -138,7 +135,7 @@ impl Upgrader {
             return None;
         }
         self.propose_at = now.after(INTERVAL);
-        let proposal = Proposal::Commands(ExtendedEntry::Upgrade(version).encode());
+        let proposal = Proposal::Commands(ClusterEntry::Upgrade(version).encode());
         // No gateway waits for the result, and no ticket of a gateway is 0.
         Some(LocalMessage::Propose { ticket: 0, proposal })
     }
@@ -189,7 +186,7 @@ mod tests {
         upgrader
     }
 
-    fn answer(to: &mut Upgrader, question: &ExtendedMessage, node: u64, offer: FrameworkVersion) {
+    fn answer(to: &mut Upgrader, question: &UpkeepMessage, node: u64, offer: FrameworkVersion) {
         let answer = Upgrader::new(NodeId(node), 1, offer, V1).on_message(NodeId(1), question);
         to.on_message(NodeId(node), &answer.unwrap());
     }

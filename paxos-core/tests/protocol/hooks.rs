@@ -7,7 +7,7 @@ use std::time::Duration;
 use paxos_core::internal::change_service;
 use paxos_core::service::batch::{Commands, Entry};
 use paxos_core::{
-    Applied, Ballot, Batch, Configurations, Context, ExtendedEntry, FrameworkVersion, LocalMessage,
+    Applied, Ballot, Batch, Configurations, Context, ClusterEntry, FrameworkVersion, LocalMessage,
     Membership, NodeId, Operation, Origin, Outcome, Position, Rejection, Replica, SessionId,
     SessionLimits, Slot, StateMachine, Time, Value,
 };
@@ -114,7 +114,7 @@ fn empty(round: u64, stamp: u64) -> Value {
 
 fn upgrade() -> Value {
     let by = Ballot { round: 1, node: NodeId(1), incarnation: 1 };
-    let bytes = ExtendedEntry::Upgrade(FrameworkVersion::V2).encode();
+    let bytes = ClusterEntry::Upgrade(FrameworkVersion::V2).encode();
     Value::Commands(Batch { stamp: Time(5), by, bytes })
 }
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use paxos_core::service::batch::{Commands, Entry};
 use paxos_core::{
-    Ballot, Batch, Configurations, ExtendedEntry, FrameworkVersion, IdempotencyKey, KeyLimits,
+    Ballot, Batch, Configurations, ClusterEntry, FrameworkVersion, IdempotencyKey, KeyLimits,
     KeyLimitsChange, Membership, NodeId, Operation, Origin, Outcome, Reconfigure, Rejection,
     Replica, SessionId, SessionLimits, Time, Value,
 };
@@ -28,7 +28,7 @@ impl Log {
         let sessions = SessionLimits { max: 1, ..membership.sessions };
         let genesis = Membership { sessions, ..membership.with_service("sum", 1) };
         let mut log = Log(Replica::new(Configurations::genesis(genesis)));
-        log.entry((5, 0), ExtendedEntry::Upgrade(version));
+        log.entry((5, 0), ClusterEntry::Upgrade(version));
         log.skip(ALPHA);
         log
     }
@@ -45,7 +45,7 @@ impl Log {
         self.apply(&Value::Commands(Batch { stamp, by, bytes }))
     }
 
-    fn entry(&mut self, stamp: Stamp, entry: ExtendedEntry) {
+    fn entry(&mut self, stamp: Stamp, entry: ClusterEntry) {
         self.batch(stamp, entry.encode());
     }
 
@@ -104,7 +104,7 @@ fn slots_of_version_2_replay_by_its_rule() {
 #[test]
 fn a_key_that_expired_before_the_switch_does_not_run_after_it() {
     let mut log = after_expiry(FrameworkVersion::V2);
-    log.entry((5, 0), ExtendedEntry::Upgrade(FrameworkVersion::V3));
+    log.entry((5, 0), ClusterEntry::Upgrade(FrameworkVersion::V3));
     assert_eq!(log.add_once((5, 9 * HOUR), "pay"), OVERTAKEN);
 }
 
@@ -121,7 +121,7 @@ fn a_copy_does_not_run_after_a_lowered_lifetime() {
     log.tick((6, 60));
     let mut change = KeyLimitsChange::default();
     change.lifetime = Some(*KeyLimits::LIFETIMES.start());
-    log.entry((6, 60), ExtendedEntry::KeyLimits(change));
+    log.entry((6, 60), ClusterEntry::KeyLimits(change));
     log.tick((6, 60));
     assert_eq!(log.add_once((5, 99), "pay"), OVERTAKEN);
 }

@@ -2,7 +2,7 @@
 
 use paxos_core::membership::ChangeError;
 use paxos_core::{
-    Ballot, Configurations, ElectionMessage, ExtendedEntry, FrameworkVersion, Heartbeat, Learner,
+    Ballot, Configurations, ElectionMessage, ClusterEntry, FrameworkVersion, Heartbeat, Learner,
     LearnerMessage, Life, Message, NodeId, Origin, PeerRun, Proposal, Reconfigure, Record,
     Recovered, Replica, Role, RunAncestry, Slot, Synced, Time, Value,
 };
@@ -55,7 +55,7 @@ fn a_rejoin_changes_nothing_else_and_needs_a_member() {
 #[test]
 fn a_snapshot_has_the_lives_and_a_restored_cluster_begins_without_them() {
     let mut replica = Replica::<Sum>::new(genesis());
-    let switch = Proposal::Commands(ExtendedEntry::Upgrade(FrameworkVersion::V3).encode());
+    let switch = Proposal::Commands(ClusterEntry::Upgrade(FrameworkVersion::V3).encode());
     replica.apply(Slot(1), &switch.stamped(Time(1), BALLOT)).unwrap();
     replica.apply(Slot(2), &Value::Reconfigure(rejoin(&genesis(), THREE).into())).unwrap();
     let mut restored = Replica::<Sum>::restore(&replica.snapshot()).unwrap();

@@ -2,7 +2,7 @@
 
 use paxos_core::migrated::{MigratedBatch, MigratedOperation, StoredPart, command_hash};
 use paxos_core::{
-    Ballot, Batch, ExtendedEntry, Replica, SessionId, Slot, StateMachine, Time, Value,
+    Ballot, Batch, ClusterEntry, Replica, SessionId, Slot, StateMachine, Time, Value,
 };
 
 use crate::sum::Sum;
@@ -22,7 +22,7 @@ fn a_migrated_command_runs_once_and_only_while_its_session_is_open() {
     let mut migrated = MigratedBatch::default();
     migrated.identities = vec!["client/ada".to_owned()];
     migrated.operations = operations.map(|operation| (0, operation)).into();
-    let bytes = ExtendedEntry::Migrated(migrated).encode();
+    let bytes = ClusterEntry::Migrated(migrated).encode();
     let batch = Value::Commands(Batch { stamp: Time(7), by: Ballot::ZERO, bytes });
 
     let mut replica = Replica::<Sum>::new(genesis());

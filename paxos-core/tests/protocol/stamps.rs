@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use paxos_core::internal::founding_membership;
-use paxos_core::{AcceptorMessage, Announcer, Ballot, Configurations, Effect, ExtendedEntry, Input, FrameworkVersion, Learner, LearnerMessage, LearnerOptions, LocalMessage, Message, NodeId, Promise, Proposal, Proposer, ProposerMessage, ProposerOptions, Record, Recovered, Refusal, Replica, Restored, Role, Slot, Time, Value};
+use paxos_core::{AcceptorMessage, Announcer, Ballot, Configurations, Effect, ClusterEntry, Input, FrameworkVersion, Learner, LearnerMessage, LearnerOptions, LocalMessage, Message, NodeId, Promise, Proposal, Proposer, ProposerMessage, ProposerOptions, Record, Recovered, Refusal, Replica, Restored, Role, Slot, Time, Value};
 
 use crate::sum::Sum;
 use crate::support::{advance, campaign, elect, genesis, leader, receive, voters};
@@ -151,7 +151,7 @@ fn leader_with_waiting_date() -> Proposer {
 fn date_after_wait(mut leader: Proposer) -> Duration {
     let effects = advance(&mut leader, 8_000_040, 4, 500);
     let Some(Value::Commands(batch)) = proposed(&effects) else { panic!("{effects:?}") };
-    let Some(ExtendedEntry::Announce(announcement)) = ExtendedEntry::decode(&batch.bytes) else {
+    let Some(ClusterEntry::Announce(announcement)) = ClusterEntry::decode(&batch.bytes) else {
         panic!("{batch:?}")
     };
     assert_eq!(announcement.types, Some(Replica::<Sum>::types()));
@@ -176,7 +176,7 @@ fn a_date_stays_if_an_older_release_has_not_recorded_when_its_wait_began() {
 fn commands_that_have_waited_a_second_for_a_slot_are_refused() {
     let mut leader = leader(ProposerOptions { in_flight_max: 1, ..ProposerOptions::default() });
     assert_eq!(stamp(&mut leader, 40), None, "the first slot of the leadership is in flight");
-    let entry = Proposal::Commands(ExtendedEntry::Upgrade(FrameworkVersion::V3).encode());
+    let entry = Proposal::Commands(ClusterEntry::Upgrade(FrameworkVersion::V3).encode());
     let propose = LocalMessage::Propose { ticket: 0, proposal: entry };
     receive(&mut leader, 40, 1, Message::Local(propose));
     assert_eq!(stamp(&mut leader, 41), None);

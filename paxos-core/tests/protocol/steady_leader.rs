@@ -8,7 +8,7 @@ use paxos_core::upkeep::{
     AppliedSlots, Readings, ReplicaSummary, UpkeepEffect, UpkeepInput, UpkeepOptions,
 };
 use paxos_core::{
-    Ballot, Batch, Configurations, DivergenceCheck, Effect, ExtendedEntry, ExtendedMessage,
+    Ballot, Batch, Configurations, DivergenceCheck, Effect, ClusterEntry, UpkeepMessage,
     LeaderChange, LocalMessage, MembershipStatus, NodeId, Proposal, Replica, Slot, Time, Upkeep,
     Value,
 };
@@ -76,7 +76,7 @@ impl Leader {
         for effect in effects {
             if let UpkeepEffect::Local(LocalMessage::Propose { ticket, proposal }) = effect
                 && let Proposal::Commands(bytes) = proposal
-                && let Some(ExtendedEntry::Announce(_)) = ExtendedEntry::decode(&bytes)
+                && let Some(ClusterEntry::Announce(_)) = ClusterEntry::decode(&bytes)
             {
                 self.sent = Some((ticket, bytes));
                 self.announcements += 1;
@@ -85,7 +85,7 @@ impl Leader {
     }
 
     fn receive_date(&mut self, date: Duration) {
-        self.handle(UpkeepInput::Message(NodeId(2), ExtendedMessage::Date(date)));
+        self.handle(UpkeepInput::Message(NodeId(2), UpkeepMessage::Date(date)));
     }
 
     fn pass(&mut self, duration: Duration) {

@@ -10,7 +10,7 @@ use paxos_core::upkeep::{
 };
 use paxos_core::{
     Ballot, Batch, Configurations, DivergedPart, DivergenceCheck, Effect, ElectionPhase,
-    ExtendedEntry, Input, ExtendedMessage, FrameworkVersion, LeaderChange, LeaseChange,
+    ClusterEntry, Input, UpkeepMessage, FrameworkVersion, LeaderChange, LeaseChange,
     LinkMeasurement, LocalMessage, Measurements, Membership, MembershipStatus, NodeId, Proposal,
     Quorums, Refusal, Replica, Slot, Time, Upkeep, Value,
 };
@@ -70,7 +70,7 @@ impl Leader {
     }
 
     fn hear_date(&mut self, peer: u64, date: Duration) -> Vec<UpkeepEffect> {
-        self.handle(UpkeepInput::Message(NodeId(peer), ExtendedMessage::Date(date)))
+        self.handle(UpkeepInput::Message(NodeId(peer), UpkeepMessage::Date(date)))
     }
 
     fn handle(&mut self, input: UpkeepInput) -> Vec<UpkeepEffect> {
@@ -310,7 +310,7 @@ fn settings_can_change_from_the_second_version_on() {
     for version in FrameworkVersion::readable() {
         let mut status = UpkeepStatus::new(ME, version, Duration::ZERO);
         status.leader = Some(BALLOT);
-        let result = status.propose_setting(&ExtendedEntry::Lease(LeaseChange::Follow), false);
+        let result = status.propose_setting(&ClusterEntry::Lease(LeaseChange::Follow), false);
         let expected = (version == FrameworkVersion::V1).then_some(SettingRefusal::Unsupported);
         assert_eq!(result.err(), expected, "{version:?}");
     }

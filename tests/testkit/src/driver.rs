@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use paxos_core::service::batch::{Commands, Entry};
 use paxos_core::{
-    Announcer, Ballot, Batch, Configurations, Event, ExtendedEntry, FrameworkVersion, LocalMessage,
+    Announcer, Ballot, Batch, ClusterEntry, Configurations, Event, FrameworkVersion, LocalMessage,
     Membership, NodeId, Operation, Origin, Outcome, Proposal, Reconfigure, Replica, Slot,
     StateMachine, Time, Value,
 };
@@ -140,7 +140,7 @@ impl<S: StateMachine> Driver<S> {
     /// Switches to the latest [version of the framework](paxos_core::Context::framework_version),
     /// in a slot of its own. Until then, the example services follow the rules of release 0.2.0.
     pub fn switch_framework(&mut self) {
-        self.apply_batch(ExtendedEntry::Upgrade(FrameworkVersion::LATEST).encode());
+        self.apply_batch(ClusterEntry::Upgrade(FrameworkVersion::LATEST).encode());
     }
 
     /// Replaces the replica by one that is restored from its snapshot.

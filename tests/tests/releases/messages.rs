@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use paxos_core::{ExtendedEntry, ExtendedMessage, Message, VersionEnvelope};
+use paxos_core::{ClusterEntry, Message, UpkeepMessage, VersionEnvelope};
 use paxos_net::protocol::{
     ClientHello, ClientRequest, ClientResponse, ClientWelcome, Hello, HelloAnswer, Relay,
 };
@@ -41,13 +41,13 @@ fn assert_kept(release: &str, file: &str) {
             "Message" => assert_same::<Message>(&bytes, json),
             "Relay" => assert_same::<Relay>(&bytes, json),
             "ExtendedMessage" => {
-                assert_same::<VersionEnvelope<ExtendedMessage>>(&bytes, json);
-                let sent: VersionEnvelope<ExtendedMessage> = Codec::Binary.decode(&bytes).unwrap();
+                assert_same::<VersionEnvelope<UpkeepMessage>>(&bytes, json);
+                let sent: VersionEnvelope<UpkeepMessage> = Codec::Binary.decode(&bytes).unwrap();
                 assert_eq!(sent.body.since(), sent.version, "{json}");
             }
             "ExtendedEntry" => {
-                assert_same::<VersionEnvelope<ExtendedEntry>>(&bytes, json);
-                assert_eq!(ExtendedEntry::decode(&bytes).expect(json).encode(), bytes);
+                assert_same::<VersionEnvelope<ClusterEntry>>(&bytes, json);
+                assert_eq!(ClusterEntry::decode(&bytes).expect(json).encode(), bytes);
             }
             "ExtendedCall" => assert_eq!(encoded_again::<ExtendedCall>(json), json),
             // A response may gain fields.

@@ -10,7 +10,7 @@ use paxos_actors::log::Snapshots;
 use paxos_actors::{Migration, MigrationError, NodeConfig};
 use paxos_core::migrated::{MigratedBatch, MigratedOperation, StoredPart};
 use paxos_core::{
-    Ballot, Batch, Configurations, Context, ExtendedEntry, Membership, NodeId, Record, Recovered,
+    Ballot, Batch, ClusterEntry, Configurations, Context, Membership, NodeId, Record, Recovered,
     Replica, SessionId, Slot, StateMachine, Time, Value,
 };
 use serde::{Deserialize, Serialize};
@@ -153,7 +153,7 @@ fn locks_after(sessions_max: u64, operations: Vec<(u32, MigratedOperation)>) -> 
     let mut batch = MigratedBatch::default();
     batch.identities = vec!["client/ada".to_owned(), "admin/root".to_owned()];
     batch.operations = operations;
-    let bytes = ExtendedEntry::Migrated(batch).encode();
+    let bytes = ClusterEntry::Migrated(batch).encode();
     let value = Value::Commands(Batch { stamp: Time(1), by: Ballot::ZERO, bytes });
     let mut replica = Replica::<LockServiceV2>::new(Configurations::genesis(membership));
     replica.apply(Slot::FIRST, &value).unwrap();

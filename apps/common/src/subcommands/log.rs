@@ -8,7 +8,7 @@ use paxos_actors::internal::without_recovered_values;
 use paxos_actors::log::{Inspection, LocatedRecord, SegmentReport};
 use paxos_actors::{LoggedCommand, StartError};
 use paxos_core::internal::DropEntry;
-use paxos_core::{ExtendedEntry, Record, Slot, StateMachine, Value};
+use paxos_core::{BatchContent, ClusterEntry, Record, Slot, StateMachine, Value};
 use serde::Serialize;
 
 use crate::cli::exit::Exit;
@@ -174,8 +174,8 @@ impl fmt::Display for Line<'_> {
 
 fn drop_entry_in(value: &Value) -> Option<DropEntry> {
     let Value::Commands(batch) = value else { return None };
-    match ExtendedEntry::decode(&batch.bytes)? {
-        ExtendedEntry::Drops(entry) => Some(entry),
+    match batch.content() {
+        BatchContent::Entry(ClusterEntry::Drops(entry)) => Some(entry),
         _ => None,
     }
 }

@@ -2,7 +2,7 @@
 
 use actix::{Context, Handler};
 use paxos_core::internal::{SurveyAnswer, SurveyRound};
-use paxos_core::{ExtendedMessage, Input, LinkMeasurement, NodeId, Time};
+use paxos_core::{Input, LinkMeasurement, NodeId, Time, UpkeepMessage};
 use paxos_net::internal::has_small_mtu;
 
 use super::GatewayActor;
@@ -62,15 +62,16 @@ impl GatewayActor {
         if reaction.answers
             && let Some(answer) = self.own_answer(&links)
         {
-            peers.links.send_extended(round.ballot.node, &ExtendedMessage::Surveyed(answer));
+            peers.links.send(round.ballot.node, &UpkeepMessage::Surveyed(answer).into());
         }
     }
 
     fn send_to_all(&self, peers: &Peers, round: SurveyRound) {
         let message =
-            ExtendedMessage::Survey { round, write_time: self.router.gauges.steady_write_time() };
+            UpkeepMessage::Survey { round, write_time: self.router.gauges.steady_write_time() }
+                .into();
         for peer in peers.links.peers() {
-            peers.links.send_extended(peer, &message);
+            peers.links.send(peer, &message);
         }
     }
 

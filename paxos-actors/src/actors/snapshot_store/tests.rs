@@ -2,7 +2,7 @@ use std::sync::mpsc;
 
 use actix::{Actor, Context, Handler};
 use paxos_core::{
-    Ballot, Batch, ClusterId, ExtendedEntry, FrameworkVersion, Membership, NodeId, Replica,
+    Ballot, Batch, ClusterEntry, ClusterId, FrameworkVersion, Membership, NodeId, Replica,
     StateMachine, Time,
 };
 
@@ -42,7 +42,7 @@ fn genesis() -> Configurations {
 /// A replica that has applied one batch of each of these leaders.
 fn replica(rounds: &[u64]) -> Replica<Sum> {
     let mut replica = Replica::new(genesis());
-    let mut bytes = ExtendedEntry::Upgrade(FrameworkVersion::V3).encode();
+    let mut bytes = ClusterEntry::Upgrade(FrameworkVersion::V3).encode();
     for round in rounds {
         let by = Ballot { round: *round, node: NodeId(1), incarnation: 1 };
         let bytes = std::mem::take(&mut bytes);

@@ -87,7 +87,7 @@ impl Default for ProposerOptions {
 /// slot `next`. It proposes nothing for a slot in which other lives are members.
 ///
 /// Invariant: after [`Input::AnnouncesDates`], new commands get a slot only after an
-/// [announcement](crate::ExtendedEntry::Announce) under the same ballot. If the proposer refuses
+/// [announcement](crate::ClusterEntry::Announce) under the same ballot. If the proposer refuses
 /// an announcement, commands need another one.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Proposer {

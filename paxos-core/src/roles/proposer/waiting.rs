@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::base::ids::{Ballot, Time};
 use crate::base::version::VersionEnvelope;
-use crate::extension::ExtendedEntry;
-use crate::extension::announcement::Announcement;
+use crate::protocol::announcement::Announcement;
+use crate::protocol::entry::ClusterEntry;
 use crate::protocol::value::{Proposal, Value};
 
 /// A batch that has waited this long for a slot is refused, and its sender decides again. In a
@@ -46,14 +46,14 @@ impl WaitingProposal {
     pub(super) fn into_value(mut self, now: Time, stamp: Time, by: Ballot) -> Value {
         if let (Some(mut announcement), Some(since)) = (self.announcement(), self.since) {
             announcement.date = announcement.date.saturating_add(now.since(since));
-            self.proposal = Proposal::Commands(ExtendedEntry::Announce(announcement).encode());
+            self.proposal = Proposal::Commands(ClusterEntry::Announce(announcement).encode());
         }
         self.proposal.stamped(stamp, by)
     }
 
     fn announcement(&self) -> Option<Announcement> {
         let Proposal::Commands(bytes) = &self.proposal else { return None };
-        let ExtendedEntry::Announce(announcement) = ExtendedEntry::decode(bytes)? else {
+        let ClusterEntry::Announce(announcement) = ClusterEntry::decode(bytes)? else {
             return None;
         };
         Some(announcement)

@@ -13,7 +13,7 @@ use twox_hash::{XxHash3_64, XxHash3_128};
 
 use self::queue::{Fingerprint, ReplyQueue, StoredReply};
 use crate::base::ids::{IdempotencyKey, Time};
-use crate::extension::key_limits::{KeyLimits, KeyLimitsChange, KeyUsage};
+use crate::protocol::key_limits::{KeyLimits, KeyLimitsChange, KeyUsage};
 use crate::service::command_basis::basis_in;
 use crate::service::rejection::Rejection;
 

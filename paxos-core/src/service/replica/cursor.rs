@@ -6,11 +6,11 @@ use std::time::Duration;
 use super::clock::StampOffsets;
 use super::snapshot::Snapshot;
 use super::value_hash::hash_after;
-use crate::ancestry::Lineage;
 use crate::base::ids::{Ballot, Slot, Time};
 use crate::cluster::membership::Configurations;
-use crate::extension::ExtendedEntry;
 use crate::legacy::converted_backups::original_value;
+use crate::protocol::entry::{BatchContent, ClusterEntry};
+use crate::protocol::lineage::Lineage;
 use crate::protocol::value::Value;
 use crate::service::state_machine::RestoreError;
 
@@ -100,10 +100,14 @@ impl LogCursor {
                 }
             }
             Value::Commands(batch) => {
-                let (date, switches) = match ExtendedEntry::decode(&batch.bytes) {
-                    None | Some(ExtendedEntry::Migrated(_)) => (None, false),
-                    Some(ExtendedEntry::Announce(announced)) => (Some(announced.date), true),
-                    Some(entry) => (None, entry.since().has_dates_and_hashes()),
+                let (date, switches) = match batch.content() {
+                    BatchContent::Entry(ClusterEntry::Announce(announced)) => {
+                        (Some(announced.date), true)
+                    }
+                    BatchContent::Entry(ClusterEntry::Migrated(_))
+                    | BatchContent::Tick
+                    | BatchContent::Commands(_) => (None, false),
+                    BatchContent::Entry(entry) => (None, entry.since().has_dates_and_hashes()),
                 };
                 if self.has_dates_and_hashes || date.is_some() {
                     self.offsets.on_batch(self.stamp, batch, date);

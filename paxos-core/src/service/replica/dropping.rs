@@ -5,7 +5,7 @@ use super::{Applied, Replica, place};
 use crate::base::ids::Slot;
 use crate::encoding::marks;
 use crate::encoding::survey::ContentHash;
-use crate::extension::drops::CommandPlace;
+use crate::protocol::drops::CommandPlace;
 use crate::protocol::value::Value;
 use crate::service::batch::Undecodable;
 use crate::service::drop_history::DropHistory;

@@ -4,8 +4,8 @@ use serde::{Deserialize, Serialize};
 
 use super::LogCursor;
 use crate::ancestry::ForkCheck;
-use crate::ancestry::lineage::{Descent, Lineage};
 use crate::legacy::converted_backups::original_value;
+use crate::protocol::lineage::{Descent, Lineage};
 use crate::protocol::value::Value;
 
 /// Identifies a whole log in a few bytes.

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use super::Replica;
 use crate::base::ids::{IdempotencyKey, SessionId, Slot};
 use crate::encoding::Encoding;
-use crate::extension::key_limits::{KeyLimits, KeyUsage};
+use crate::protocol::key_limits::{KeyLimits, KeyUsage};
 use crate::protocol::value::Batch;
 use crate::service::command_basis::CommandBasis;
 use crate::service::key_use::KeyUse;
@@ -136,8 +136,8 @@ mod tests {
     use crate::base::ids::{Ballot, NodeId, Origin, Time};
     use crate::base::version::FrameworkVersion;
     use crate::cluster::membership::{Configurations, Membership};
-    use crate::extension::ExtendedEntry;
-    use crate::extension::key_limits::KeyLimitsChange;
+    use crate::protocol::entry::ClusterEntry;
+    use crate::protocol::key_limits::KeyLimitsChange;
     use crate::protocol::local::ReadLevel;
     use crate::protocol::value::Proposal;
     use crate::service::batch::{Commands, Entry, Operation, encode};
@@ -164,7 +164,7 @@ mod tests {
     fn replica_in(version: FrameworkVersion) -> Replica<HeldSeats> {
         let membership = Membership::of_voters([(NodeId(1), "n1:1".to_owned())]).unwrap();
         let mut replica = Replica::new(Configurations::genesis(membership));
-        let switch = Proposal::Commands(ExtendedEntry::Upgrade(version).encode());
+        let switch = Proposal::Commands(ClusterEntry::Upgrade(version).encode());
         replica.apply(replica.next(), &switch.stamped(Time(1), Ballot::ZERO)).unwrap();
         replica
     }

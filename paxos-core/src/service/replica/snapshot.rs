@@ -8,14 +8,14 @@ use serde::{Deserialize, Serialize, Serializer};
 
 use super::clock::StampOffsets;
 use super::recent_batches::RecentBatches;
-use crate::ancestry::Lineage;
 use crate::base::ids::{Ballot, Slot, Time};
 use crate::base::version::{FrameworkVersion, VersionEnvelope};
 use crate::cluster::lease_setting::LeaseSetting;
 use crate::cluster::membership::Configurations;
 use crate::encoding::layout::TypeLayout;
-use crate::extension::announcement::ServiceTypes;
 use crate::legacy::keyed_replies::KeyedReplies;
+use crate::protocol::announcement::ServiceTypes;
+use crate::protocol::lineage::Lineage;
 use crate::service::batch::encode;
 use crate::service::drop_history::DropHistory;
 use crate::service::key_table::KeyTable;

@@ -13,7 +13,7 @@ use super::types::check_state_layout;
 use crate::encoding::layout::TypeLayout;
 use crate::encoding::stream::{self, HashingWriter};
 use crate::encoding::{Encoding, marks, self_describing};
-use crate::extension::digests::StateDigest;
+use crate::protocol::digests::StateDigest;
 use crate::service::batch::encode;
 use crate::service::state_machine::StateMachine;
 use crate::service::state_stream::{StateEncoder, read_state};

@@ -125,7 +125,7 @@ fn a_command_with_a_key_runs_once_across_a_snapshot_until_the_key_expires() {
 
 #[test]
 fn keys_from_before_and_after_the_switch_run_once_for_the_lifetime_that_is_set() {
-    let entry = |at, entry: ExtendedEntry| {
+    let entry = |at, entry: ClusterEntry| {
         Value::Commands(Batch { stamp: Time(at), by: Ballot::ZERO, bytes: entry.encode() })
     };
     let add_once = |at, keys: &[&str]| {
@@ -138,9 +138,9 @@ fn keys_from_before_and_after_the_switch_run_once_for_the_lifetime_that_is_set()
     let mut replica = new();
     for (value, sum) in [
         (add_once(1, &["old"]), 1),
-        (entry(2, ExtendedEntry::Upgrade(FrameworkVersion::V2)), 1),
+        (entry(2, ClusterEntry::Upgrade(FrameworkVersion::V2)), 1),
         (add_once(3, &["old", "new"]), 2),
-        (entry(4, ExtendedEntry::KeyLimits(change)), 2),
+        (entry(4, ClusterEntry::KeyLimits(change)), 2),
         (add_once(5, &["old", "new"]), 2),
         (add_once(Time(0).after(lifetime).0, &["old"]), 2),
         (add_once(Time(2).after(lifetime).0, &["new"]), 2),
@@ -300,8 +300,8 @@ proptest::proptest! {
         for (kind, round, time) in steps {
             let date = Duration::from_micros(time.into());
             let bytes = match kind % 8 {
-                0 => ExtendedEntry::Announce(Announcement { date, types: None }).encode(),
-                1 => ExtendedEntry::Upgrade(FrameworkVersion::V3).encode(),
+                0 => ClusterEntry::Announce(Announcement { date, types: None }).encode(),
+                1 => ClusterEntry::Upgrade(FrameworkVersion::V3).encode(),
                 _ => Bytes::new(),
             };
             let by = Ballot { round: (round % 3).into(), ..Ballot::ZERO };

@@ -5,7 +5,7 @@ use super::snapshot::Snapshot;
 use crate::encoding::layout::{FieldCounts, TypeLayout};
 use crate::encoding::variants::CommandVariants;
 use crate::encoding::{Encoding, self_describing};
-use crate::extension::announcement::ServiceTypes;
+use crate::protocol::announcement::ServiceTypes;
 use crate::service::batch::decode;
 use crate::service::rejection::Rejection;
 use crate::service::state_machine::{RestoreError, StateMachine};

@@ -13,8 +13,8 @@ use twox_hash::XxHash3_64;
 
 use crate::base::ids::{NodeId, Origin};
 use crate::base::version::{FrameworkVersion, VersionEnvelope};
-use crate::extension::ExtendedEntry;
-use crate::extension::drops::DropEntry;
+use crate::protocol::drops::DropEntry;
+use crate::protocol::entry::ClusterEntry;
 use crate::protocol::value::{Batch, Value};
 use crate::service::batch::{Commands, encode};
 
@@ -42,9 +42,9 @@ pub fn hashed_form(value: &Value) -> Cow<'_, Value> {
 }
 
 pub(crate) fn substitute(bytes: &[u8]) -> Option<Bytes> {
-    match ExtendedEntry::decode(bytes)? {
-        ExtendedEntry::Upgrade(FrameworkVersion::V4) => Some(padded_switch().into()),
-        ExtendedEntry::Drops(
+    match ClusterEntry::decode(bytes)? {
+        ClusterEntry::Upgrade(FrameworkVersion::V4) => Some(padded_switch().into()),
+        ClusterEntry::Drops(
             DropEntry::Started { .. }
             | DropEntry::Seal { .. }
             | DropEntry::Verdict { drops: None, .. },
@@ -65,7 +65,7 @@ pub(crate) fn padded_header() -> Vec<u8> {
 }
 
 pub(crate) fn padded_switch() -> Vec<u8> {
-    [padded_header(), encode(&ExtendedEntry::Upgrade(FrameworkVersion::V3))].concat()
+    [padded_header(), encode(&ClusterEntry::Upgrade(FrameworkVersion::V3))].concat()
 }
 
 #[cfg(test)]
@@ -79,8 +79,8 @@ mod tests {
         let switch = [&[0xff; 10][..], &[0x83, 0, 0, 3]].concat();
         let seal = [&[0, 0, 0, 1, 24][..], &[0xc3, 0xbf].repeat(10), &[4, 5, 2, 9, 0]].concat();
         let entries = [
-            (ExtendedEntry::Upgrade(FrameworkVersion::V4), switch),
-            (ExtendedEntry::Drops(DropEntry::Seal { end: Slot(9) }), seal),
+            (ClusterEntry::Upgrade(FrameworkVersion::V4), switch),
+            (ClusterEntry::Drops(DropEntry::Seal { end: Slot(9) }), seal),
         ];
         for (entry, bytes) in entries {
             let value = Proposal::Commands(entry.encode()).stamped(Time(2), Ballot::ZERO);

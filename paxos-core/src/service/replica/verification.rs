@@ -8,7 +8,7 @@ use super::snapshot::Snapshot;
 use super::streams::streamed_digest;
 use crate::encoding::survey::Survey;
 use crate::encoding::{Encoding, compact, marks, self_describing};
-use crate::extension::digests::StateDigest;
+use crate::protocol::digests::StateDigest;
 use crate::service::state_machine::{RestoreError, StateMachine};
 use crate::service::state_stream::StateEncoder;
 

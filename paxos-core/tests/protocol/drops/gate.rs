@@ -5,7 +5,7 @@ use paxos_core::internal::{
     CommandPlace, DropEntry, DropGate, DropLedger, DropMessage, DropOutput, FoundNote,
     GateDecision, GateOptions, SlotHold, SlotNote,
 };
-use paxos_core::{ExtendedEntry, FrameworkVersion, Life, NodeId, Slot, Value};
+use paxos_core::{ClusterEntry, FrameworkVersion, Life, NodeId, Slot, Value};
 
 use super::{place, second, verdict};
 use crate::support::genesis;
@@ -68,7 +68,7 @@ impl Node {
     }
 
     fn learn(&mut self, slot: u64, entry: DropEntry) {
-        self.gate.on_chosen(Slot(slot), &batch(0, ExtendedEntry::Drops(entry).encode()));
+        self.gate.on_chosen(Slot(slot), &batch(0, ClusterEntry::Drops(entry).encode()));
     }
 
     fn receive_hold(&mut self, from: u64, slot: u64, hold: SlotHold) {

@@ -5,7 +5,7 @@ use paxos_core::internal::{apply_watched, drop_history, plan_drops};
 use paxos_core::service::batch::{Commands, Entry};
 use paxos_core::service::replica::snapshot_for_new_cluster;
 use paxos_core::{
-    Applied, ExtendedEntry, FrameworkVersion, IdempotencyKey, NodeId, Operation, Origin, Outcome,
+    Applied, ClusterEntry, FrameworkVersion, IdempotencyKey, NodeId, Operation, Origin, Outcome,
     Replica, SessionId, Slot, Value,
 };
 
@@ -20,7 +20,7 @@ const FAILING: u8 = 13;
 /// A replica before slot 3, with session 1.
 fn replica() -> Replica<Sum> {
     let mut replica = Replica::new(genesis());
-    apply(&mut replica, &batch(0, ExtendedEntry::Upgrade(FrameworkVersion::V4).encode()));
+    apply(&mut replica, &batch(0, ClusterEntry::Upgrade(FrameworkVersion::V4).encode()));
     apply(&mut replica, &batch_of(0, ADA, Operation::Open));
     replica
 }
@@ -37,7 +37,7 @@ fn apply(replica: &mut Replica<Sum>, value: &Value) -> Applied {
 }
 
 fn apply_verdict(replica: &mut Replica<Sum>, seconds: u64) {
-    let entry = ExtendedEntry::Drops(verdict(3, 0, Some(0)));
+    let entry = ClusterEntry::Drops(verdict(3, 0, Some(0)));
     apply(replica, &batch(second(seconds).0, entry.encode()));
 }
 

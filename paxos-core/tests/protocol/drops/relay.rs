@@ -6,7 +6,7 @@ use std::time::Duration;
 use paxos_core::internal::{DropEntry, DropMessage, DropOutput, DropStatus, SlotWait};
 use paxos_core::upkeep::{Readings, UpkeepEffect, UpkeepInput, UpkeepOptions};
 use paxos_core::{
-    Ballot, DiskCondition, DivergenceCheck, ExtendedEntry, ExtendedMessage, LeaderChange,
+    Ballot, DiskCondition, DivergenceCheck, ClusterEntry, UpkeepMessage, LeaderChange,
     LinkMeasurement, LocalMessage, MembershipStatus, NodeId, Proposal, Replica, Slot, Time, Upkeep,
 };
 
@@ -52,7 +52,7 @@ impl Node {
     }
 
     fn receive(&mut self, entry: DropEntry) -> Vec<Relayed> {
-        self.handle(UpkeepInput::Message(NodeId(3), ExtendedMessage::ProposeDrop(entry)))
+        self.handle(UpkeepInput::Message(NodeId(3), UpkeepMessage::ProposeDrop(entry)))
     }
 
     fn handle(&mut self, input: UpkeepInput) -> Vec<Relayed> {
@@ -64,8 +64,8 @@ impl Node {
 
 fn relayed(effect: UpkeepEffect) -> Option<Relayed> {
     Some(match effect {
-        UpkeepEffect::Send(to, ExtendedMessage::Drops(message)) => Relayed::Message(to.0, message),
-        UpkeepEffect::Send(to, ExtendedMessage::ProposeDrop(entry)) => {
+        UpkeepEffect::Send(to, UpkeepMessage::Drops(message)) => Relayed::Message(to.0, message),
+        UpkeepEffect::Send(to, UpkeepMessage::ProposeDrop(entry)) => {
             Relayed::Forwarded(to.0, entry)
         }
         UpkeepEffect::Local(LocalMessage::DiskCondition { condition }) => {
@@ -74,7 +74,7 @@ fn relayed(effect: UpkeepEffect) -> Option<Relayed> {
         UpkeepEffect::Local(LocalMessage::Propose {
             proposal: Proposal::Commands(bytes), ..
         }) => {
-            let ExtendedEntry::Drops(entry) = ExtendedEntry::decode(&bytes)? else { return None };
+            let ClusterEntry::Drops(entry) = ClusterEntry::decode(&bytes)? else { return None };
             Relayed::Proposed(entry)
         }
         _ => return None,

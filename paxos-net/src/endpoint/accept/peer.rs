@@ -4,11 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use bytes::Bytes;
-use paxos_core::{
-    ExtendedMessage, FrameworkVersion, Message, NodeId, RunAncestry, VersionEnvelope,
-};
+use paxos_core::{FrameworkVersion, Message, NodeId, RunAncestry, UpkeepMessage, VersionEnvelope};
 use quinn::{Connection, RecvStream, SendStream};
-use serde::de::DeserializeOwned;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 use tracing::{debug, info, warn};
@@ -19,7 +16,7 @@ use crate::legacy;
 use crate::transport::addresses::canonical;
 use crate::transport::limits::Limits;
 use crate::wire::close::{self, Close};
-use crate::wire::codec::Codec;
+use crate::wire::codec::{Codec, DecodeError};
 use crate::wire::frame::{
     self, Ended, FrameReader, PEER_FRAME_MAX, RELAY, RESULT_FRAME_MAX, SNAPSHOTS,
 };
@@ -181,7 +178,7 @@ impl Inbound {
         loop {
             match reader.batch().await {
                 Ok(frames) if lane == [RELAY] => {
-                    for relay in self.decode::<Relay>(&frames) {
+                    for relay in self.decode(&frames, |frame| self.codec.decode_frame(frame)) {
                         self.shared.service.relayed(self.from, relay);
                     }
                 }
@@ -202,7 +199,12 @@ impl Inbound {
     }
 
     fn deliver_messages(&self, frames: &[Bytes]) {
-        let messages = self.decode::<Message>(frames);
+        let messages = self.decode(frames, |frame| {
+            self.codec.decode_frame(frame).or_else(|error| {
+                let envelope = self.codec.decode::<VersionEnvelope<UpkeepMessage>>(frame);
+                envelope.map(|envelope| Message::from(envelope.body)).or(Err(error))
+            })
+        });
         if !messages.is_empty() {
             self.shared.service.messages(self.from, messages);
         }
@@ -215,23 +217,16 @@ impl Inbound {
         true
     }
 
-    /// Delivers a frame with an extended message. Returns false for any other frame.
-    fn deliver_extended(&self, frame: &[u8]) -> bool {
-        let Ok(envelope) = self.codec.decode::<VersionEnvelope<ExtendedMessage>>(frame) else {
-            return false;
-        };
-        self.shared.service.extended_message(self.from, envelope.body);
-        true
-    }
-
-    /// Decodes frames, and delivers the extended messages among them. Skips frames that cannot be
-    /// decoded. The second one closes the connection.
-    fn decode<T: DeserializeOwned>(&self, frames: &[Bytes]) -> Vec<T> {
+    /// Skips a frame that cannot be decoded. The second one closes the connection.
+    fn decode<T>(
+        &self,
+        frames: &[Bytes],
+        decode: impl Fn(&Bytes) -> Result<T, DecodeError>,
+    ) -> Vec<T> {
         let mut decoded = Vec::with_capacity(frames.len());
         for frame in frames {
-            match self.codec.decode_frame(frame) {
+            match decode(frame) {
                 Ok(value) => decoded.push(value),
-                Err(_) if self.deliver_extended(frame) => {}
                 Err(error) => {
                     self.shared.counts.undecodable.warn(&self.from, &error);
                     let before = self.undecodable.fetch_add(1, Ordering::Relaxed);

@@ -9,9 +9,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
-use paxos_core::{
-    Configurations, ExtendedMessage, Measurements, Message, NodeId, Slot, VersionEnvelope,
-};
+use paxos_core::{Configurations, Measurements, Message, NodeId, Slot};
 use tokio::sync::{Notify, watch};
 
 use crate::endpoint::dial::link_state::LinkState;
@@ -21,7 +19,6 @@ use crate::pki::credentials::CertificateReport;
 use crate::pki::validity::Validity;
 use crate::transport::addresses::canonical;
 use crate::wire::close::Close;
-use crate::wire::frame::{CONTROL, PEER_FRAME_MAX};
 use crate::wire::protocol::{LinkReport, Relay};
 
 pub use crate::endpoint::dial::link_state::AddressSource;
@@ -59,18 +56,6 @@ impl Link {
     /// If the message is local to one node: such messages have no encoding.
     pub fn send(&self, message: &Message) {
         self.state.send(message);
-    }
-
-    /// Sends an extended message like [`Link::send`], unless the peer does not support it.
-    pub fn send_extended(&self, message: &ExtendedMessage) {
-        let state = &self.state;
-        state.queue_lingering();
-        let up = state.up.lock();
-        if up.is_some() {
-            let envelope = VersionEnvelope::new(message.since(), message);
-            let queued = state.outbox(CONTROL).push(state.codec, &[envelope], PEER_FRAME_MAX);
-            state.count(queued.is_ok());
-        }
     }
 
     /// Sends a message to the gateway of the peer. Returns false if it was dropped, so that the
@@ -160,13 +145,6 @@ impl Links {
     pub fn send(&self, to: NodeId, message: &Message) {
         if let Some(link) = self.open.lock().get(&to) {
             link.send(message);
-        }
-    }
-
-    /// Sends an extended message like [`Links::send`], unless the peer does not support it.
-    pub fn send_extended(&self, to: NodeId, message: &ExtendedMessage) {
-        if let Some(link) = self.open.lock().get(&to) {
-            link.send_extended(message);
         }
     }
 

@@ -138,6 +138,10 @@ impl LinkState {
     }
 
     pub(super) fn send(&self, message: &Message) {
+        if let Message::Upkeep(message) = message {
+            self.queue(CONTROL, &VersionEnvelope::new(message.since(), message), None);
+            return;
+        }
         let lane = match message.lane() {
             Lane::Datagram => {
                 self.queue_lingering();

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use paxos_core::service::limits::RESULT_MAX;
-use paxos_core::{ExtendedMessage, Message, NodeId, RunAncestry};
+use paxos_core::{Message, NodeId, RunAncestry};
 use tokio::sync::oneshot;
 
 use crate::wire::extension::{ExtendedCall, ExtendedResponse};
@@ -68,11 +68,6 @@ pub trait Service: Send + Sync + 'static {
     fn check_ancestry(&self, peer: NodeId, ancestry: &RunAncestry) -> Result<(), PeerRefusal> {
         let _ = (peer, ancestry);
         Ok(())
-    }
-
-    /// An extended message of a peer. Default: drops it.
-    fn extended_message(&self, from: NodeId, message: ExtendedMessage) {
-        let _ = (from, message);
     }
 
     /// Answers an extended call of a client. Default: [`Refused::Unsupported`].

@@ -25,8 +25,8 @@ use paxos_actors::{ClusterFile, InitError, InitOptions, LoggedCommand, PublicUrl
 use paxos_core::internal::{hashed_form, original_value};
 use paxos_core::service::replica::LogCursor;
 use paxos_core::{
-    Ballot, Batch, ClusterId, Configurations, ExtendedMessage, FrameworkVersion, MemberRole,
-    Membership, Message, NodeId, Record, Recovered, Replica, RunAncestry, Slot, StateMachine, Time,
+    Ballot, Batch, ClusterId, Configurations, FrameworkVersion, MemberRole, Membership, Message,
+    NodeId, Record, Recovered, Replica, RunAncestry, Slot, StateMachine, Time, UpkeepMessage,
     Value, VersionEnvelope,
 };
 use paxos_net::Codec;
@@ -134,7 +134,7 @@ pub fn client_frames(input: &[u8]) -> bool {
 pub fn peer_frames(input: &[u8]) -> bool {
     read_frames::<Message>(input, PEER_FRAME_MAX)
         | read_frames::<Relay>(input, PEER_FRAME_MAX)
-        | read_frames::<VersionEnvelope<ExtendedMessage>>(input, PEER_FRAME_MAX)
+        | read_frames::<VersionEnvelope<UpkeepMessage>>(input, PEER_FRAME_MAX)
 }
 
 /// The output of `ping`, or a CSV file. The heartbeats of each series must be in order, and

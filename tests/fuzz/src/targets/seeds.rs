@@ -15,10 +15,10 @@ use paxos_core::internal::{
 use paxos_core::migrated::{MigratedBatch, MigratedOperation};
 use paxos_core::service::batch::{Commands, Entry};
 use paxos_core::{
-    AcceptorMessage, Ballot, Batch, Configurations, ElectionMessage, ExtendedEntry,
-    ExtendedMessage, FrameworkVersion, Heartbeat, LearnerMessage, Life, Message, NodeId, Operation,
-    Origin, Outcome, ReadLevel, Reconfigure, Record, Replica, RunAncestry, SessionId, Slot,
-    StateMachine, Synced, Time, Value, VersionEnvelope,
+    AcceptorMessage, Ballot, Batch, ClusterEntry, Configurations, ElectionMessage,
+    FrameworkVersion, Heartbeat, LearnerMessage, Life, Message, NodeId, Operation, Origin, Outcome,
+    ReadLevel, Reconfigure, Record, Replica, RunAncestry, SessionId, Slot, StateMachine, Synced,
+    Time, UpkeepMessage, Value, VersionEnvelope,
 };
 use paxos_net::frame::{self, PEER_FRAME_MAX};
 use paxos_net::internal::FailurePage;
@@ -97,7 +97,7 @@ pub fn of(target: &str) -> Vec<Vec<u8>> {
                 state::<LockServiceV2>(&lock),
                 state::<ChatService>(&chat),
             ]);
-            let switch = ExtendedEntry::Upgrade(FrameworkVersion::LATEST).encode();
+            let switch = ClusterEntry::Upgrade(FrameworkVersion::LATEST).encode();
             states.push([vec![0], state::<CounterService>(&switch)].concat());
             states.push([vec![0], state_with_drop()].concat());
             states
@@ -122,7 +122,7 @@ fn backup_log() -> Vec<u8> {
     let batch = |bytes| Value::Commands(Batch { stamp: Time(9), by: BALLOT, bytes });
     let (membership, by) = (membership::<CounterService>(), Reconfigure::by_rejoin_of(NODE));
     let values = vec![
-        batch(ExtendedEntry::Upgrade(FrameworkVersion::LATEST).encode()),
+        batch(ClusterEntry::Upgrade(FrameworkVersion::LATEST).encode()),
         Value::Reconfigure(Box::new(Reconfigure { base: Slot(1), membership, origin: ORIGIN, by })),
         Value::Noop,
         batch(Bytes::copy_from_slice(&batches()[0])),
@@ -142,10 +142,10 @@ fn backup_logs_with_drop() -> Vec<Vec<u8>> {
 
 fn log_with_drop() -> Vec<Value> {
     let command = counter::CounterCommand::Incr { name: "hits".to_owned(), by: 2 };
-    let switch = ExtendedEntry::Upgrade(FrameworkVersion::LATEST).encode();
+    let switch = ClusterEntry::Upgrade(FrameworkVersion::LATEST).encode();
     [switch, batch(&command).into()]
         .into_iter()
-        .chain(DROP_ENTRIES.map(|entry| ExtendedEntry::Drops(entry).encode()))
+        .chain(DROP_ENTRIES.map(|entry| ClusterEntry::Drops(entry).encode()))
         .map(|bytes| Value::Commands(Batch { stamp: Time(9), by: BALLOT, bytes }))
         .collect()
 }
@@ -169,8 +169,8 @@ fn drop_frames() -> Vec<Vec<u8>> {
     ];
     messages
         .into_iter()
-        .map(ExtendedMessage::Drops)
-        .chain(DROP_ENTRIES.map(ExtendedMessage::ProposeDrop))
+        .map(UpkeepMessage::Drops)
+        .chain(DROP_ENTRIES.map(UpkeepMessage::ProposeDrop))
         .flat_map(|message| frames(&VersionEnvelope::new(FrameworkVersion::V4, message)))
         .collect()
 }
@@ -224,11 +224,11 @@ fn peer_frames() -> Vec<Vec<u8>> {
         frames(&Message::Election(ElectionMessage::Heartbeat(Heartbeat::default()))),
         frames(&VersionEnvelope::new(
             FrameworkVersion::V2,
-            ExtendedMessage::AskVersions { round: (1, 2) },
+            UpkeepMessage::AskVersions { round: (1, 2) },
         )),
         frames(&VersionEnvelope::new(
             FrameworkVersion::V4,
-            ExtendedMessage::Members {
+            UpkeepMessage::Members {
                 configurations: Configurations::genesis(membership::<CounterService>()),
                 settled: true,
             },
@@ -319,8 +319,8 @@ fn extended_entries() -> Vec<Vec<u8>> {
     let mut batch = MigratedBatch::default();
     batch.identities = vec!["client/ada".to_owned()];
     batch.operations = vec![(0, MigratedOperation::Open), (0, run)];
-    let entries = [ExtendedEntry::Upgrade(FrameworkVersion::V2), ExtendedEntry::Migrated(batch)];
-    let entries = entries.into_iter().chain(DROP_ENTRIES.map(ExtendedEntry::Drops));
+    let entries = [ClusterEntry::Upgrade(FrameworkVersion::V2), ClusterEntry::Migrated(batch)];
+    let entries = entries.into_iter().chain(DROP_ENTRIES.map(ClusterEntry::Drops));
     entries.map(|entry| [&[0], &entry.encode()[..]].concat()).collect()
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use paxos_core::internal::{CommandPlace, DropEntry};
-use paxos_core::{Ballot, Batch, ExtendedEntry, Slot, Time, Value};
+use paxos_core::{Ballot, Batch, ClusterEntry, Slot, Time, Value};
 
 /// The value of a slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -21,7 +21,7 @@ impl Logged {
     pub(super) fn value(self) -> Value {
         let bytes = match self {
             Logged::Commands => Bytes::new(),
-            Logged::Entry(entry) => ExtendedEntry::Drops(entry).encode(),
+            Logged::Entry(entry) => ClusterEntry::Drops(entry).encode(),
         };
         Value::Commands(Batch { stamp: Time(0), by: Ballot::ZERO, bytes })
     }

@@ -8,7 +8,7 @@ use paxos_actors::log::DiskError;
 use paxos_core::internal::{DropEntry, DropGate, DropMessage, DropOutput, SlotHold};
 use paxos_core::upkeep::UpkeepInput;
 use paxos_core::{
-    Ballot, Batch, Configurations, Effect, ExtendedEntry, Life, MemberRole, NodeId, Slot, Time,
+    Ballot, Batch, ClusterEntry, Configurations, Effect, Life, MemberRole, NodeId, Slot, Time,
     Value,
 };
 
@@ -187,7 +187,7 @@ fn restart_ends_hold() -> Box<dyn PlantedBug> {
             return Ok(());
         }
         let retry = DropEntry::Verdict { slot, round: hold.round, drops: None };
-        let bytes = ExtendedEntry::Drops(retry).encode();
+        let bytes = ClusterEntry::Drops(retry).encode();
         let value = Value::Commands(Batch { stamp: Time(0), by: Ballot::ZERO, bytes });
         stored.update(|gate| gate.on_chosen(slot, &value))
     })

@@ -1,7 +1,7 @@
 //! Bugs in upgrades of the framework.
 
 use paxos_core::upkeep::UpkeepInput;
-use paxos_core::{ExtendedMessage, FrameworkVersion};
+use paxos_core::{FrameworkVersion, UpkeepMessage};
 
 use super::Detection::Seeds;
 use super::role_bugs::upkeeps;
@@ -20,7 +20,7 @@ pub(super) const CANARIES: &[Canary] = &[Canary {
 /// The leader takes every answer for an offer of the latest version.
 fn switches_early() -> Box<dyn PlantedBug> {
     upkeeps(|upkeep, readings, mut input, out| {
-        if let UpkeepInput::Message(_, ExtendedMessage::Versions { offered, .. }) = &mut input {
+        if let UpkeepInput::Message(_, UpkeepMessage::Versions { offered, .. }) = &mut input {
             *offered = FrameworkVersion::LATEST;
         }
         upkeep.handle(readings, input, out);

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use paxos_core::upkeep::UpkeepInput;
 use paxos_core::{
-    AcceptorMessage, Ballot, Batch, ExtendedMessage, LocalMessage, Message, NodeId, Replica, Slot,
-    Time, Value,
+    AcceptorMessage, Ballot, Batch, LocalMessage, Message, NodeId, Replica, Slot, Time,
+    UpkeepMessage, Value,
 };
 
 use super::Detection::Seeds;
@@ -149,7 +149,7 @@ fn follows_late_batches(comparison: Comparison) -> Box<dyn PlantedBug> {
 /// A leader waits for the dates of its peers, so they still arrive, but show its own clock.
 fn ignores_dates_of_peers() -> Box<dyn PlantedBug> {
     upkeeps(|upkeep, readings, mut input, out| {
-        if let UpkeepInput::Message(_, ExtendedMessage::Date(date)) = &mut input {
+        if let UpkeepInput::Message(_, UpkeepMessage::Date(date)) = &mut input {
             *date = readings.date;
         }
         upkeep.handle(readings, input, out);
@@ -162,7 +162,7 @@ fn keeps_dates_of_peers() -> Box<dyn PlantedBug> {
         if matches!(input, UpkeepInput::Leader(_)) {
             let peers: Vec<_> = upkeep.status().links.links().keys().copied().collect();
             for peer in peers {
-                let date = ExtendedMessage::Date(readings.date);
+                let date = UpkeepMessage::Date(readings.date);
                 upkeep.handle(readings, UpkeepInput::Message(peer, date), out);
             }
         }

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use paxos_core::upkeep::{UpkeepEffect, UpkeepInput, UpkeepStatus};
 use paxos_core::{
-    ElectionMessage, ExtendedMessage, FrameworkVersion, Input, LocalMessage, Message, NodeId,
-    Proposal, Replica, Role,
+    ElectionMessage, FrameworkVersion, Input, LocalMessage, Message, NodeId, Proposal, Replica,
+    Role, UpkeepMessage,
 };
 use serde_json::json;
 
@@ -52,7 +52,7 @@ pub(super) const CANARIES: &[Canary] = &[
         detected_by: Seeds(planned_steps),
         bug: || {
             without(|_, effect| {
-                matches!(effect, UpkeepEffect::Send(_, ExtendedMessage::Priority { .. }))
+                matches!(effect, UpkeepEffect::Send(_, UpkeepMessage::Priority { .. }))
             })
         },
     },

@@ -9,7 +9,7 @@ use std::time::Duration;
 use paxos_core::encoding::marks;
 use paxos_core::internal::DropEntry;
 use paxos_core::service::batch::Commands;
-use paxos_core::{Applied, ExtendedEntry, NodeId, Operation, Outcome, Slot, Time, Value};
+use paxos_core::{Applied, ClusterEntry, NodeId, Operation, Outcome, Slot, Time, Value};
 
 /// A dropped command is refused for at least this long.
 const REFUSED_FOR: Duration = Duration::from_secs(60);
@@ -61,7 +61,7 @@ impl Drops {
         }
         self.checked += 1;
         let Value::Commands(batch) = value else { return Ok(None) };
-        let Some(ExtendedEntry::Drops(entry)) = ExtendedEntry::decode(&batch.bytes) else {
+        let Some(ClusterEntry::Drops(entry)) = ClusterEntry::decode(&batch.bytes) else {
             return Ok(None);
         };
         if let DropEntry::Seal { end } = entry {

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{Hash, Hasher};
 
-use paxos_core::{Announcement, Batch, ExtendedEntry, NodeId, Proposal, Slot, Time, Value};
+use paxos_core::{Announcement, Batch, ClusterEntry, NodeId, Proposal, Slot, Time, Value};
 use rustc_hash::FxHasher;
 
 /// Checks the values that nodes apply.
@@ -25,8 +25,8 @@ fn hash(value: &impl Hash) -> u64 {
 }
 
 fn announcement(bytes: &[u8]) -> Option<Announcement> {
-    match ExtendedEntry::decode(bytes)? {
-        ExtendedEntry::Announce(announcement) => Some(announcement),
+    match ClusterEntry::decode(bytes)? {
+        ClusterEntry::Announce(announcement) => Some(announcement),
         _ => None,
     }
 }

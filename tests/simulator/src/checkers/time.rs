@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use paxos_core::{
-    AcceptorMessage, Ballot, Batch, Envelope, ExtendedEntry, Message, Slot, Time, Value,
+    AcceptorMessage, Ballot, Batch, ClusterEntry, Envelope, Message, Slot, Time, Value,
 };
 
 use super::dates::Announcements;
@@ -150,9 +150,9 @@ impl Timeline {
         moment.stamp = moment.stamp.max(batch.stamp);
         moment.last_batch = (self.next(), batch.by);
         moment.stamped_at = self.stamped.get(&moment.last_batch).copied();
-        let entry = ExtendedEntry::decode(&batch.bytes);
+        let entry = ClusterEntry::decode(&batch.bytes);
         let announced = match &entry {
-            Some(ExtendedEntry::Announce(announcement)) => Some(announcement.date),
+            Some(ClusterEntry::Announce(announcement)) => Some(announcement.date),
             _ => None,
         };
         // An announcement switches the version before its own slot, and an upgrade after it.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use paxos_core::{ExtendedEntry, LocalMessage, NodeId, Proposal, Value};
+use paxos_core::{ClusterEntry, LocalMessage, NodeId, Proposal, Value};
 
 use super::completed_slots::AppliedSlot;
 use super::world::World;
@@ -49,7 +49,7 @@ impl World<'_> {
         // tolerance.
         if self.clocks_are_accurate()
             && let LocalMessage::Propose { proposal: Proposal::Commands(bytes), .. } = message
-            && let Some(ExtendedEntry::Announce(announcement)) = ExtendedEntry::decode(bytes)
+            && let Some(ClusterEntry::Announce(announcement)) = ClusterEntry::decode(bytes)
         {
             let real = self.real_date();
             self.record_date(node, node, real);

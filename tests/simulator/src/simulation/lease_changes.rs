@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use paxos_core::{Envelope, ExtendedEntry, Input, LeaseChange, NodeId, Time, Value};
+use paxos_core::{ClusterEntry, Envelope, Input, LeaseChange, NodeId, Time, Value};
 
 use super::events::Event;
 use super::faults::StopKind;
@@ -40,7 +40,7 @@ impl World<'_> {
             let running = &self.running[&node];
             let mut status = running.upkeep.status().clone();
             self.bug.status_for_settings(&mut status);
-            let change = ExtendedEntry::Lease(change);
+            let change = ClusterEntry::Lease(change);
             if let Ok(proposal) = status.propose_setting(&change, running.full) {
                 self.send(Envelope::local(node, proposal))?;
             }
@@ -52,9 +52,9 @@ impl World<'_> {
     pub(super) fn count_lease_change(&mut self, value: &Value) {
         let Value::Commands(batch) = value else { return };
         let counts = &mut self.counts.adaptation;
-        match ExtendedEntry::decode(&batch.bytes) {
-            Some(ExtendedEntry::Lease(LeaseChange::Measured(_))) => counts.tuned_leases += 1,
-            Some(ExtendedEntry::Lease(_)) => counts.operator_leases += 1,
+        match ClusterEntry::decode(&batch.bytes) {
+            Some(ClusterEntry::Lease(LeaseChange::Measured(_))) => counts.tuned_leases += 1,
+            Some(ClusterEntry::Lease(_)) => counts.operator_leases += 1,
             _ => {}
         }
     }

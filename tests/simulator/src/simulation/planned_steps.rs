@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use paxos_core::upkeep::UpkeepInput;
 use paxos_core::{
-    DiskCondition, Envelope, ExtendedEntry, FrameworkVersion, LeaseChange, NodeId, Operation,
+    ClusterEntry, DiskCondition, Envelope, FrameworkVersion, LeaseChange, NodeId, Operation,
     SessionId, Slot,
 };
 
@@ -128,7 +128,7 @@ impl World<'_> {
     }
 
     fn set_long_lease(&mut self, leader: NodeId) -> Result<(), String> {
-        let change = ExtendedEntry::Lease(LeaseChange::Fix(LONG_LEASE));
+        let change = ClusterEntry::Lease(LeaseChange::Fix(LONG_LEASE));
         let proposal = self.running[&leader].upkeep.status().propose_setting(&change, false);
         let proposal =
             proposal.map_err(|why| format!("leases: {leader} refuses a change: {why}"))?;

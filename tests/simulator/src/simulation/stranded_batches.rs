@@ -7,7 +7,7 @@ use bytes::Bytes;
 use paxos_core::internal::{CommandBasis, ReadMemo, RecordedRead};
 use paxos_core::service::batch::Commands;
 use paxos_core::{
-    Envelope, ExtendedEntry, FrameworkVersion, IdempotencyKey, KeyLimits, KeyLimitsChange,
+    ClusterEntry, Envelope, FrameworkVersion, IdempotencyKey, KeyLimits, KeyLimitsChange,
     LocalMessage, NodeId, Operation, Outcome, Proposal, ReadLevel, Slot,
 };
 use paxos_machines::partitions::{Shape, cut_links};
@@ -170,7 +170,7 @@ impl World<'_> {
                 let lifetime = *KeyLimits::LIFETIMES.start();
                 let mut change = KeyLimitsChange::default();
                 change.lifetime = Some(lifetime);
-                let proposal = Proposal::Commands(ExtendedEntry::KeyLimits(change).encode());
+                let proposal = Proposal::Commands(ClusterEntry::KeyLimits(change).encode());
                 self.send(Envelope::local(leader, LocalMessage::Propose { ticket: 0, proposal }))?;
                 return self.run_for(lifetime);
             }

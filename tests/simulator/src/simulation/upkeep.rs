@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use paxos_core::upkeep::{Readings, UpkeepEffect, UpkeepInput};
 use paxos_core::{
-    ElectionMessage, Envelope, ExtendedMessage, FrameworkVersion, Input, Measurements, Message,
-    NodeId, Time,
+    ElectionMessage, Envelope, FrameworkVersion, Input, Measurements, Message, NodeId, Time,
+    UpkeepMessage,
 };
 
 use super::events::Event;
@@ -32,7 +32,7 @@ const WRONG_FOR_MAX: Duration = Duration::from_secs(3);
 pub(super) enum UpkeepEvent {
     Input(UpkeepInput),
     /// An extended message arrives. Its connection ends with the process of the receiver.
-    Message(NodeId, ExtendedMessage),
+    Message(NodeId, UpkeepMessage),
     Timer,
     /// The leader has sent its heartbeats.
     Beat,
@@ -163,7 +163,7 @@ impl World<'_> {
 
     fn perform_upkeep(&mut self, node: NodeId, effect: UpkeepEffect) -> Result<(), String> {
         match effect {
-            UpkeepEffect::Send(peer, message) => self.send_extended(node, peer, message),
+            UpkeepEffect::Send(peer, message) => self.send_upkeep(node, peer, message),
             UpkeepEffect::Local(message) => {
                 self.check_announcement(node, &message)?;
                 self.send(Envelope::local(node, message))?;
@@ -181,7 +181,7 @@ impl World<'_> {
                 if let Some(report) =
                     self.running.get(&node).and_then(|running| running.forks.report())
                 {
-                    self.send_extended(node, peer, ExtendedMessage::History(report));
+                    self.send_upkeep(node, peer, UpkeepMessage::History(report));
                 }
             }
             UpkeepEffect::Diverged(divergence) => return Err(format!("alarms: {divergence}")),
@@ -200,7 +200,7 @@ impl World<'_> {
         Ok(())
     }
 
-    fn send_extended(&mut self, from: NodeId, to: NodeId, message: ExtendedMessage) {
+    fn send_upkeep(&mut self, from: NodeId, to: NodeId, message: UpkeepMessage) {
         let understands = |node| {
             // A simulated node of version 2 also exchanges the messages of version 3.
             self.running.get(&node).is_some_and(|running| running.has_extensions)
@@ -227,20 +227,20 @@ impl World<'_> {
         &mut self,
         from: NodeId,
         to: NodeId,
-        message: ExtendedMessage,
+        message: UpkeepMessage,
     ) -> Result<(), String> {
         match &message {
-            ExtendedMessage::Date(date) => self.record_date(to, from, *date),
-            ExtendedMessage::Drops(message) => {
+            UpkeepMessage::Date(date) => self.record_date(to, from, *date),
+            UpkeepMessage::Drops(message) => {
                 return self.deliver_to_gate(from, to, message.clone());
             }
-            ExtendedMessage::Digests(_) => {
+            UpkeepMessage::Digests(_) => {
                 if self.bug.comparison() == Comparison::ByCheckers || !self.has_all_votes() {
                     return Ok(());
                 }
                 self.counts.hash_reports += 1;
             }
-            ExtendedMessage::AskVersions { .. } | ExtendedMessage::Versions { .. } => {
+            UpkeepMessage::AskVersions { .. } | UpkeepMessage::Versions { .. } => {
                 (from, to, &message).hash(&mut self.hash);
                 self.trace(to, || format!("{from} sends {message:?}"));
             }

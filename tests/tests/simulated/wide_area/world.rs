@@ -7,8 +7,8 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use paxos_actors::NodeStep;
 use paxos_core::{
-    AcceptorMessage, ElectionMessage, ExtendedEntry, LocalMessage, Message, NodeId,
-    ProposerMessage, RoundId, Slot, SnapshotMessage, Value,
+    AcceptorMessage, ClusterEntry, ElectionMessage, LocalMessage, Message, NodeId, ProposerMessage,
+    RoundId, Slot, SnapshotMessage, Value,
 };
 use paxos_net::Client;
 use paxos_virtual::{
@@ -161,7 +161,7 @@ impl Seen {
             NodeStep::Applied { slot, value } => {
                 self.next.insert(node, slot.next());
                 if let Value::Commands(batch) = value
-                    && let Some(ExtendedEntry::Announce(_)) = ExtendedEntry::decode(&batch.bytes)
+                    && let Some(ClusterEntry::Announce(_)) = ClusterEntry::decode(&batch.bytes)
                 {
                     self.announcements.insert(*slot);
                 }

@@ -9,7 +9,7 @@ use paxos_actors::InitError;
 use paxos_actors::log::{Directory, Snapshots};
 use paxos_core::service::replica::LogCursor;
 use paxos_core::{
-    Announcer, Ballot, Configurations, Context, ExtendedEntry, FrameworkVersion, LocalMessage,
+    Announcer, Ballot, ClusterEntry, Configurations, Context, FrameworkVersion, LocalMessage,
     Membership, NodeId, Origin, Proposal, Random, Reconfigure, Replica, StateMachine, Time, Value,
 };
 use serde::{Deserialize, Serialize};
@@ -77,7 +77,7 @@ impl BackedUpCluster {
             running: None,
         };
         cluster
-            .choose(Proposal::Commands(ExtendedEntry::Upgrade(FrameworkVersion::LATEST).encode()));
+            .choose(Proposal::Commands(ClusterEntry::Upgrade(FrameworkVersion::LATEST).encode()));
         cluster.command_after(0);
         let (staging, folder) = claim(cluster.folder.path(), CLUSTER).unwrap();
         fs::rename(cluster.save(&staging), folder.base_path(cluster.replica.next())).unwrap();

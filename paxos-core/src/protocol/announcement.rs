@@ -8,7 +8,7 @@ use twox_hash::XxHash3_64;
 use crate::encoding::Encoding;
 use crate::encoding::layout::{FieldCounts, TypeLayout};
 
-/// The content of [`ExtendedEntry::Announce`](crate::ExtendedEntry::Announce).
+/// The content of [`ClusterEntry::Announce`](crate::ClusterEntry::Announce).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Announcement {

@@ -10,7 +10,7 @@ use crate::base::version::VersionEnvelope;
 use crate::protocol::value::Value;
 
 /// The number of epochs that a lineage keeps. A change of leader usually adds two or three.
-pub(super) const EPOCHS_MAX: usize = 16_384;
+pub(crate) const EPOCHS_MAX: usize = 16_384;
 
 /// The applied slots of a replica as a list of *epochs*, like the leader epochs of Kafka (KIP-101).
 /// It is part of each snapshot from [`FrameworkVersion::V3`](crate::FrameworkVersion::V3) on.
@@ -47,7 +47,7 @@ enum Series {
 /// The end of a lineage. It identifies the whole log before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct Tip {
-    pub(super) next: Slot,
+    pub(crate) next: Slot,
     epoch: Option<Epoch>,
 }
 
@@ -106,7 +106,7 @@ impl Lineage {
     }
 
     /// The tip that the value of the next slot would give.
-    pub(super) fn tip_after(&self, value: &Value) -> Tip {
+    pub(crate) fn tip_after(&self, value: &Value) -> Tip {
         let epoch = self.epochs.back().map(|last| {
             if self.is_continued_by(value) {
                 *last
@@ -134,7 +134,7 @@ impl Lineage {
     }
 
     /// How the longer of two logs relates to the shorter one.
-    pub(super) fn compare(&self, other: &Lineage) -> Descent {
+    pub(crate) fn compare(&self, other: &Lineage) -> Descent {
         let descent = self.descent_from(other.tip()).or_else(|| other.descent_from(self.tip()));
         descent.expect("one of two logs is not the longer one")
     }

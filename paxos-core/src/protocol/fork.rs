@@ -15,11 +15,11 @@ pub struct Fork {
     pub node: NodeId,
     /// The first slot that it has not applied. Its peers may know an earlier one.
     pub next: Slot,
-    pub(super) evidence: ForkEvidence,
+    pub(crate) evidence: ForkEvidence,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub(super) enum ForkEvidence {
+pub(crate) enum ForkEvidence {
     /// The history of this peer differs.
     Peer(NodeId),
     /// The history of the snapshot before this slot differs.
