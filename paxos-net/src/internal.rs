@@ -25,6 +25,7 @@ pub use crate::pki::variables::{SECRET_VARIABLES, VARIABLE_NAMES};
 #[cfg(feature = "secret")]
 pub use crate::pki::{secret::derive_authority, secret_authority::SecretAuthority};
 pub use crate::transport::busy_port::retry_while_in_use;
+pub use crate::wire::call_frames::decode_response;
 pub use crate::wire::discovery::{FormationTerms, FoundingStance, WAITS_FOR_CLUSTER, WaitingPeer};
 pub use crate::wire::drops::FailurePage;
 pub use crate::wire::founding::{FoundingOrder, OrderAnswer};

@@ -113,8 +113,8 @@ pub use {
     transport::{CongestionControl, dial, https, tls},
     wire::codec::{self, Codec, Protocol},
     wire::{
-        CatchUpProgress, CatchUpStep, CommandRate, ExtendedCall, ExtendedResponse, FailedCommand,
-        HealthFinding, HeartbeatPage, NetworkDetails, NodeDetails, ReceivedHeartbeat, Severity,
-        Symptom, Versions, frame, protocol,
+        CatchUpProgress, CatchUpStep, CommandRate, FailedCommand, HealthFinding, HeartbeatPage,
+        NetworkDetails, NodeDetails, ReceivedHeartbeat, Severity, Symptom, Versions, frame,
+        protocol,
     },
 };

@@ -21,11 +21,9 @@ use paxos_core::{
 };
 use paxos_net::internal::FailurePage;
 use paxos_net::protocol::{
-    ClientRequest, ClientResponse, Hello, PeerRefusal, Refused, Relay, Response,
+    Call, ClientRequest, ClientResponse, Hello, PeerRefusal, Refused, Relay, Response,
 };
-use paxos_net::{
-    Caller, ExtendedCall, ExtendedResponse, NetworkDetails, NodeDetails, Service, is_admin,
-};
+use paxos_net::{Caller, NetworkDetails, NodeDetails, Service, is_admin};
 use tokio::sync::oneshot;
 
 use self::vote_limit::VoteLimit;
@@ -180,24 +178,77 @@ impl Ingress {
         });
     }
 
-    /// Proposes the change of a setting, if the caller may ask for it.
-    fn change_setting(&self, caller: &Caller, change: &ClusterEntry) -> ExtendedResponse {
-        if !is_admin(&caller.identity) {
+    /// Answers a call that [bypasses the gateway](Call::bypasses_gateway).
+    fn serve(&self, caller: &Caller, ClientRequest { id, call, .. }: ClientRequest) {
+        let replies = caller.replies.clone();
+        let answer =
+            move |response| replies.send(vec![ClientResponse { id, leader: None, response }]);
+        if call.needs_admin() && !is_admin(&caller.identity) {
             let identity = caller.identity.to_string();
-            return ExtendedResponse::Refused(Refused::NotAllowed { identity });
+            return answer(Response::Refused(Refused::NotAllowed { identity }));
         }
+        let router = &self.router;
+        let Some(peers) = router.peers.get() else {
+            return answer(Response::Refused(Refused::Busy));
+        };
+        let response = match call {
+            Call::ReadLog(request) => return backup_calls::read_log(router, request, answer),
+            Call::ReadFailure { place, offset } => return self.read_failure(place, offset, answer),
+            Call::Details => Response::Details(Box::new(self.details(caller, peers))),
+            Call::ChangeLease(change) => self.change_setting(caller, &ClusterEntry::Lease(change)),
+            Call::ChangeKeyLimits(change) => {
+                self.change_setting(caller, &ClusterEntry::KeyLimits(change))
+            }
+            Call::ReportBackup(progress) => backup_calls::report(router, progress),
+            Call::CompareHistory(log) => backup_calls::compare(router, &log),
+            Call::ForgetBackups => {
+                Response::Forgotten(router.backups.forget_silent(router.clock.now()))
+            }
+            Call::Heartbeats(first) => Response::Heartbeats(
+                self.arrivals.lock().heartbeats.page(router.clock.now(), first),
+            ),
+            Call::Life(node) => self.life_of(node, peers),
+            _ => Response::Refused(Refused::Unsupported),
+        };
+        answer(response);
+    }
+
+    /// Proposes the change of a setting.
+    fn change_setting(&self, caller: &Caller, change: &ClusterEntry) -> Response {
         let is_log_full = !self.router.backpressure.accepts_proposals();
         let proposal = self.router.upkeep.status().propose_setting(change, is_log_full);
-        ExtendedResponse::Refused(match proposal {
+        Response::Refused(match proposal {
             Ok(proposal) => {
                 tracing::info!(target: LOG_TARGET, by = %caller.identity, ?change, "setting");
                 self.router.send_local(proposal);
-                return ExtendedResponse::Proposed;
+                return Response::Proposed;
             }
             Err(SettingRefusal::NotLeader(leader)) => Refused::NotLeader { leader },
             Err(SettingRefusal::Busy) => Refused::Busy,
             Err(_) => Refused::Unsupported,
         })
+    }
+
+    /// Asks the apply actor for a command in which it has failed.
+    fn read_failure(
+        &self,
+        place: CommandPlace,
+        offset: usize,
+        answer: impl FnOnce(Response) + Send + 'static,
+    ) {
+        let Some(state) = &self.router.actors.state else {
+            return answer(Response::Failure(None));
+        };
+        let (sender, page) = oneshot::channel();
+        let send_page = move |report: Option<_>| {
+            sender.send(report.map(|report| Box::new(FailurePage::new(report, offset)))).ok();
+        };
+        // A full mailbox drops the sender.
+        state.drops.try_send(DropInput::Read(place, Box::new(send_page))).ok();
+        tokio::spawn(async move {
+            let busy = Response::Refused(Refused::Busy);
+            answer(page.await.map_or(busy, Response::Failure));
+        });
     }
 
     fn details(&self, caller: &Caller, peers: &Peers) -> NodeDetails {
@@ -229,38 +280,11 @@ impl Ingress {
         details
     }
 
-    /// Asks the apply actor for a command in which it has failed.
-    fn read_failure(
-        &self,
-        caller: &Caller,
-        place: CommandPlace,
-        offset: usize,
-        answer: impl FnOnce(ExtendedResponse) + Send + 'static,
-    ) {
-        if !is_admin(&caller.identity) {
-            let identity = caller.identity.to_string();
-            return answer(ExtendedResponse::Refused(Refused::NotAllowed { identity }));
-        }
-        let Some(state) = &self.router.actors.state else {
-            return answer(ExtendedResponse::Failure(None));
-        };
-        let (sender, page) = oneshot::channel();
-        let send_page = move |report: Option<_>| {
-            sender.send(report.map(|report| FailurePage::new(report, offset))).ok();
-        };
-        // A full mailbox drops the sender.
-        state.drops.try_send(DropInput::Read(place, Box::new(send_page))).ok();
-        tokio::spawn(async move {
-            let busy = ExtendedResponse::Refused(Refused::Busy);
-            answer(page.await.map_or(busy, ExtendedResponse::Failure));
-        });
-    }
-
-    fn life_of(&self, node: NodeId, peers: &Peers) -> ExtendedResponse {
+    fn life_of(&self, node: NodeId, peers: &Peers) -> Response {
         let known = peers.known();
         match rejoins::obstacle(&self.router, &known, node) {
-            Some(why) => ExtendedResponse::Refused(Refused::Rejoin { why }),
-            None => ExtendedResponse::Life {
+            Some(why) => Response::Refused(Refused::Rejoin { why }),
+            None => Response::Life {
                 from: known.configurations.newest().0,
                 life: known.configurations.newest_life(node),
             },
@@ -416,56 +440,19 @@ impl Service for Ingress {
         self.router.receive(from, messages);
     }
 
-    fn extended_call(&self, caller: &Caller, call: ExtendedCall) -> ExtendedResponse {
-        let Some(peers) = self.router.peers.get() else {
-            return ExtendedResponse::Refused(Refused::Busy);
-        };
-        match call {
-            ExtendedCall::Details => ExtendedResponse::Details(self.details(caller, peers)),
-            ExtendedCall::ChangeLease(change) => {
-                self.change_setting(caller, &ClusterEntry::Lease(change))
-            }
-            ExtendedCall::ChangeKeyLimits(change) => {
-                self.change_setting(caller, &ClusterEntry::KeyLimits(change))
-            }
-            ExtendedCall::ReportBackup(progress) => {
-                backup_calls::report(&self.router, caller, progress)
-            }
-            ExtendedCall::CompareHistory(log) => backup_calls::compare(&self.router, caller, &log),
-            ExtendedCall::ForgetBackups => backup_calls::forget(&self.router, caller),
-            ExtendedCall::Heartbeats(first) => {
-                let page = self.arrivals.lock().heartbeats.page(self.router.clock.now(), first);
-                ExtendedResponse::Heartbeats(page)
-            }
-            ExtendedCall::Life(node) => self.life_of(node, peers),
-            _ => ExtendedResponse::Refused(Refused::Unsupported),
-        }
-    }
-
-    fn begin_extended_call(
-        &self,
-        caller: &Caller,
-        call: ExtendedCall,
-        answer: Box<dyn FnOnce(ExtendedResponse) + Send>,
-    ) {
-        match call {
-            ExtendedCall::ReadLog(request) => {
-                backup_calls::read_log(&self.router, caller, request, answer)
-            }
-            ExtendedCall::ReadFailure { place, offset } => {
-                self.read_failure(caller, place, offset, answer)
-            }
-            call => answer(self.extended_call(caller, call)),
-        }
-    }
-
     fn relayed(&self, from: NodeId, relay: Relay) {
         if self.router.actors.gateway.try_send(GatewayInput::Relayed(from, relay)).is_err() {
             self.router.gauges.count_dropped(1);
         }
     }
 
-    fn requests(&self, caller: Caller, requests: Vec<ClientRequest>) {
+    fn requests(&self, caller: Caller, mut requests: Vec<ClientRequest>) {
+        for request in requests.extract_if(.., |request| request.call.bypasses_gateway()) {
+            self.serve(&caller, request);
+        }
+        if requests.is_empty() {
+            return;
+        }
         let ids: Vec<_> = requests.iter().map(|request| request.id).collect();
         let replies = caller.replies.clone();
         if self.router.actors.gateway.try_send(GatewayInput::Requests(caller, requests)).is_err() {

@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-use paxos_core::{AcceptorMessage, Ballot, Effect, Election, ElectionMessage, ElectionOptions, Input, Heartbeat, LocalMessage, Message, NodeId, ProposerOptions, Role, Time};
+use paxos_core::{
+    AcceptorMessage, Ballot, Effect, Election, ElectionMessage, ElectionOptions, Heartbeat, Input,
+    LocalMessage, Message, NodeId, ProposerOptions, Role, Time,
+};
 
 use crate::support::{advance, genesis, leader, receive};
 

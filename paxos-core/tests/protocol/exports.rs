@@ -1,6 +1,9 @@
 //! Snapshot transfers between nodes that export their databases on demand.
 
-use paxos_core::{Effect, Envelope, Input, LocalMessage, Manifest, Message, NodeId, Role, Slot, SnapshotMessage, SnapshotSync, SnapshotSyncOptions, Time};
+use paxos_core::{
+    Effect, Envelope, Input, LocalMessage, Manifest, Message, NodeId, Role, Slot, SnapshotMessage,
+    SnapshotSync, SnapshotSyncOptions, Time,
+};
 
 const EXPORT: Manifest = Manifest { end: Slot(50), bytes: 1000, crc32c: 7 };
 

@@ -12,7 +12,11 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{env, fs};
 
-use paxos_core::{Acceptor, AcceptorOptions, Configurations, Election, ElectionOptions, ElectionPolicy, Input, Learner, LearnerOptions, MemberRole, Membership, NodeId, Proposer, ProposerOptions, Quorums, Recovered, Restored, Role, SnapshotSync, SnapshotSyncOptions, Status, Time, parse_duration};
+use paxos_core::{
+    Acceptor, AcceptorOptions, Configurations, Election, ElectionOptions, ElectionPolicy, Input,
+    Learner, LearnerOptions, MemberRole, Membership, NodeId, Proposer, ProposerOptions, Quorums,
+    Recovered, Restored, Role, SnapshotSync, SnapshotSyncOptions, Status, Time, parse_duration,
+};
 use script::Words;
 use serde::Serialize;
 use serde::de::DeserializeOwned;

@@ -3,7 +3,10 @@
 use std::time::Duration;
 
 use paxos_core::roles::acceptor::{AcceptorReply, Unsynced};
-use paxos_core::{Acceptor, AcceptorMessage, AcceptorOptions, Ballot, Effect, Input, Message, NodeId, ProposerMessage, Recovered, Role, RoundId, Slot, Time, Value};
+use paxos_core::{
+    Acceptor, AcceptorMessage, AcceptorOptions, Ballot, Effect, Input, Message, NodeId,
+    ProposerMessage, Recovered, Role, RoundId, Slot, Time, Value,
+};
 
 const HOLDER: Ballot = Ballot { round: 1, node: NodeId(2), incarnation: 1 };
 const RIVAL: Ballot = Ballot { round: 2, node: NodeId(3), incarnation: 1 };
@@ -61,7 +64,8 @@ fn after_a_start_an_acceptor_is_silent_for_the_stored_length() {
 fn a_longer_lease_is_granted_only_once_its_length_is_stored() {
     let mut acceptor = Acceptor::new(NodeId(1));
     let length = Duration::from_millis(700);
-    let confirm = AcceptorMessage::Confirm { ballot: HOLDER, round: RoundId::new(1, Some(length)).0 };
+    let confirm =
+        AcceptorMessage::Confirm { ballot: HOLDER, round: RoundId::new(1, Some(length)).0 };
     let mut effects = Vec::new();
     acceptor.handle(Time(1), Input::Message(HOLDER.node, Message::Acceptor(confirm)), &mut effects);
     assert_eq!(effects.pop(), Some(Effect::StoreLease(length)));

@@ -7,7 +7,7 @@ use std::time::Duration;
 use paxos_core::internal::change_service;
 use paxos_core::service::batch::{Commands, Entry};
 use paxos_core::{
-    Applied, Ballot, Batch, Configurations, Context, ClusterEntry, FrameworkVersion, LocalMessage,
+    Applied, Ballot, Batch, ClusterEntry, Configurations, Context, FrameworkVersion, LocalMessage,
     Membership, NodeId, Operation, Origin, Outcome, Position, Rejection, Replica, SessionId,
     SessionLimits, Slot, StateMachine, Time, Value,
 };

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use paxos_core::service::batch::{Commands, Entry};
 use paxos_core::{
-    Ballot, Batch, Configurations, ClusterEntry, FrameworkVersion, IdempotencyKey, KeyLimits,
+    Ballot, Batch, ClusterEntry, Configurations, FrameworkVersion, IdempotencyKey, KeyLimits,
     KeyLimitsChange, Membership, NodeId, Operation, Origin, Outcome, Reconfigure, Rejection,
     Replica, SessionId, SessionLimits, Time, Value,
 };

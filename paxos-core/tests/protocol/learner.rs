@@ -3,7 +3,11 @@
 use std::time::Duration;
 
 use paxos_core::internal::{LoggedSlots, untrimmed_slots};
-use paxos_core::{AcceptorMessage, Ballot, Configurations, Effect, ElectionMessage, Input, Heartbeat, Learner, LearnerMessage, LearnerOptions, LocalMessage, Member, MemberRole, Message, NodeId, Record, Recovered, Restored, Role, Slot, Status, Time, Value};
+use paxos_core::{
+    AcceptorMessage, Ballot, Configurations, Effect, ElectionMessage, Heartbeat, Input, Learner,
+    LearnerMessage, LearnerOptions, LocalMessage, Member, MemberRole, Message, NodeId, Record,
+    Recovered, Restored, Role, Slot, Status, Time, Value,
+};
 
 use crate::support::{receive, voters};
 use crate::values::batch;

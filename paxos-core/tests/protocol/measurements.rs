@@ -3,7 +3,12 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use paxos_core::{AcceptorMessage, Ballot, Detector, DetectorChoice, Effect, Election, ElectionMessage, ElectionOptions, Input, Heartbeat, Learner, LearnerMessage, LinkMeasurement, LocalMessage, Manifest, Measurements, Message, NodeId, Quorums, Role, Slot, SnapshotMessage, SnapshotSync, SnapshotSyncOptions, Time, Value};
+use paxos_core::{
+    AcceptorMessage, Ballot, Detector, DetectorChoice, Effect, Election, ElectionMessage,
+    ElectionOptions, Heartbeat, Input, Learner, LearnerMessage, LinkMeasurement, LocalMessage,
+    Manifest, Measurements, Message, NodeId, Quorums, Role, Slot, SnapshotMessage, SnapshotSync,
+    SnapshotSyncOptions, Time, Value,
+};
 
 use crate::support::{genesis, receive};
 
@@ -50,7 +55,7 @@ impl<R: Role> Driver<R> {
         let mut out = Vec::new();
         for _ in 0..millis / 50 {
             self.now = self.now.after(Measurements::INTERVAL);
-            self.role.handle(self.now, measured, &mut out);
+            self.role.handle(self.now, measured.clone(), &mut out);
             self.role.handle(self.now, Input::Timeout, &mut out);
         }
         let receiver = |effect| match effect {

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use paxos_core::{
-    Ballot, Effect, Election, ElectionMessage, ElectionOptions, Input, Heartbeat,
-    LocalMessage, Message, NodeId, Role, Slot, Time,
+    Ballot, Effect, Election, ElectionMessage, ElectionOptions, Heartbeat, Input, LocalMessage,
+    Message, NodeId, Role, Slot, Time,
 };
 
 use crate::support::{genesis, receive};
@@ -24,8 +24,7 @@ struct Leader {
 impl Leader {
     fn new() -> Self {
         let mut role = Election::new(ME, 1, ElectionOptions::default(), genesis(), 1, Time(0));
-        let priority =
-            Input::Priority { node: PREFERRED, priority: 1, reaches_quorum: true };
+        let priority = Input::Priority { node: PREFERRED, priority: 1, reaches_quorum: true };
         role.handle(Time(0), priority, &mut Vec::new());
         let mut leader = Leader { role, now: Time(0), sent: Vec::new() };
         leader.receive(ME, Message::Local(LocalMessage::Elected { ballot: BALLOT }));

@@ -2,7 +2,7 @@
 
 use paxos_core::membership::ChangeError;
 use paxos_core::{
-    Ballot, Configurations, ElectionMessage, ClusterEntry, FrameworkVersion, Heartbeat, Learner,
+    Ballot, ClusterEntry, Configurations, ElectionMessage, FrameworkVersion, Heartbeat, Learner,
     LearnerMessage, Life, Message, NodeId, Origin, PeerRun, Proposal, Reconfigure, Record,
     Recovered, Replica, Role, RunAncestry, Slot, Synced, Time, Value,
 };

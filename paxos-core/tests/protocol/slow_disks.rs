@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use paxos_core::{
-    Ballot, DiskCondition, Effect, Election, ElectionMessage, ElectionOptions, Input,
-    Heartbeat, LocalMessage, Message, NodeId, Role, Slot, Synced, Time,
+    Ballot, DiskCondition, Effect, Election, ElectionMessage, ElectionOptions, Heartbeat, Input,
+    LocalMessage, Message, NodeId, Role, Slot, Synced, Time,
 };
 
 use crate::support::{genesis, receive};
@@ -40,7 +40,7 @@ fn stall(inputs: &[Input], peers: impl Fn(u64) -> (u64, bool)) -> Outcome {
         let mut effects = Vec::new();
         if millis == STALL_MS {
             for input in inputs.iter().chain([&Input::LogStalled(true)]) {
-                role.handle(now, input, mut Vec::new());
+                role.handle(now, input.clone(), &mut Vec::new());
             }
             let report = LocalMessage::DiskCondition { condition: DiskCondition::Stalled };
             effects = receive(&mut role, now.0, ME.0, Message::Local(report));

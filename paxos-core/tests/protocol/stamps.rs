@@ -3,7 +3,12 @@
 use std::time::Duration;
 
 use paxos_core::internal::founding_membership;
-use paxos_core::{AcceptorMessage, Announcer, Ballot, Configurations, Effect, ClusterEntry, Input, FrameworkVersion, Learner, LearnerMessage, LearnerOptions, LocalMessage, Message, NodeId, Promise, Proposal, Proposer, ProposerMessage, ProposerOptions, Record, Recovered, Refusal, Replica, Restored, Role, Slot, Time, Value};
+use paxos_core::{
+    AcceptorMessage, Announcer, Ballot, ClusterEntry, Configurations, Effect, FrameworkVersion,
+    Input, Learner, LearnerMessage, LearnerOptions, LocalMessage, Message, NodeId, Promise,
+    Proposal, Proposer, ProposerMessage, ProposerOptions, Record, Recovered, Refusal, Replica,
+    Restored, Role, Slot, Time, Value,
+};
 
 use crate::sum::Sum;
 use crate::support::{advance, campaign, elect, genesis, leader, receive, voters};
@@ -50,14 +55,20 @@ fn leader_with_date(options: ProposerOptions) -> Proposer {
 #[test]
 fn a_leader_reports_its_stamps_with_its_date_and_when_a_late_batch_raises_them() {
     let is_report = |effect: &Effect| matches!(effect, Effect::Stamps { .. });
-    let propose = |leader: &mut Proposer, now, message| receive(leader, now, 1, Message::Local(message));
-    let command = || LocalMessage::Propose { ticket: 7, proposal: Proposal::Commands(b"x".as_slice().into()) };
+    let propose =
+        |leader: &mut Proposer, now, message| receive(leader, now, 1, Message::Local(message));
+    let command = || LocalMessage::Propose {
+        ticket: 7,
+        proposal: Proposal::Commands(b"x".as_slice().into()),
+    };
     assert!(!propose(&mut leader(ProposerOptions::default()), 31, command()).iter().any(is_report));
 
     let mut leader = leader(ProposerOptions::default());
     let (ballot, date) = (leader.ballot().unwrap(), Duration::from_secs(9));
     let announcement = Announcer::new(Replica::<Sum>::types()).propose(Time(32), ballot, date, 1);
-    let Some(Effect::Stamps { stamp: first, at }) = propose(&mut leader, 32, announcement.unwrap()).pop() else {
+    let Some(Effect::Stamps { stamp: first, at }) =
+        propose(&mut leader, 32, announcement.unwrap()).pop()
+    else {
         panic!("the announcement has a slot");
     };
     let effects = propose(&mut leader, 50, command());

@@ -8,8 +8,8 @@ use paxos_core::upkeep::{
     AppliedSlots, Readings, ReplicaSummary, UpkeepEffect, UpkeepInput, UpkeepOptions,
 };
 use paxos_core::{
-    Ballot, Batch, Configurations, DivergenceCheck, Effect, ClusterEntry, UpkeepMessage,
-    LeaderChange, LocalMessage, MembershipStatus, NodeId, Proposal, Replica, Slot, Time, Upkeep,
+    Ballot, Batch, ClusterEntry, Configurations, DivergenceCheck, Effect, LeaderChange,
+    LocalMessage, MembershipStatus, NodeId, Proposal, Replica, Slot, Time, Upkeep, UpkeepMessage,
     Value,
 };
 

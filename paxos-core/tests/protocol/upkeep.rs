@@ -9,10 +9,10 @@ use paxos_core::upkeep::{
     UpkeepOptions, UpkeepStatus,
 };
 use paxos_core::{
-    Ballot, Batch, Configurations, DivergedPart, DivergenceCheck, Effect, ElectionPhase,
-    ClusterEntry, Input, UpkeepMessage, FrameworkVersion, LeaderChange, LeaseChange,
-    LinkMeasurement, LocalMessage, Measurements, Membership, MembershipStatus, NodeId, Proposal,
-    Quorums, Refusal, Replica, Slot, Time, Upkeep, Value,
+    Ballot, Batch, ClusterEntry, Configurations, DivergedPart, DivergenceCheck, Effect,
+    ElectionPhase, FrameworkVersion, Input, LeaderChange, LeaseChange, LinkMeasurement,
+    LocalMessage, Measurements, Membership, MembershipStatus, NodeId, Proposal, Quorums, Refusal,
+    Replica, Slot, Time, Upkeep, UpkeepMessage, Value,
 };
 
 use crate::sum::Sum;

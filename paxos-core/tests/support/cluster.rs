@@ -509,6 +509,11 @@ impl Cluster {
                 assert_eq!(known, newest, "{node} has another membership from slot {from}");
             }
             Effect::LeaderChanged(_) => {}
+            Effect::StoreLease(_)
+            | Effect::ReadLog(_)
+            | Effect::ReadVotes(_)
+            | Effect::Beat { .. }
+            | Effect::Stamps { .. } => {}
             Effect::Alarm(why) => panic!("{node} raises an alarm: {why}"),
         }
     }

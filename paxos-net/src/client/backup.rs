@@ -9,12 +9,12 @@ use paxos_core::{NodeId, Slot, Value};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use super::calls::{ALL_NODES_TIMEOUT, ask_extended_over};
+use super::calls::{ALL_NODES_TIMEOUT, ask_over};
 use super::error::ClientError;
 use super::wire::Wire;
 use super::{Client, unexpected};
 use crate::wire::backup::{BackupProgress, LogPageRequest};
-use crate::wire::extension::{ExtendedCall, ExtendedResponse};
+use crate::wire::protocol::{Call, Response};
 
 /// No value has this many bytes.
 const VALUE_MAX: usize = 16 * COMMAND_MAX;
@@ -54,10 +54,10 @@ impl Client {
         let mut calls = JoinSet::new();
         for node in self.inner.nodes.callable() {
             let client = self.clone();
-            let call = ExtendedCall::ReportBackup(progress);
+            let call = Call::ReportBackup(progress);
             calls.spawn(async move {
                 let wire = client.dial(node, deadline).await?;
-                ask_extended_over(&wire, call, client.answer_deadline(&wire, deadline)).await
+                ask_over(&wire, call, client.answer_deadline(&wire, deadline)).await
             });
         }
         calls.join_all().await;
@@ -79,12 +79,9 @@ impl LogConnection {
         let mut bytes = Vec::new();
         while bytes.len() < VALUE_MAX {
             let request = LogPageRequest { backup: self.backup, first, offset: bytes.len() };
-            let page = match ask_extended_over(&self.wire, ExtendedCall::ReadLog(request), deadline)
-                .await?
-            {
-                ExtendedResponse::Log(Some(page)) => page,
-                ExtendedResponse::Log(None) => return Ok(None),
-                ExtendedResponse::Refused(refused) => return Err(refused.into()),
+            let page = match ask_over(&self.wire, Call::ReadLog(request), deadline).await? {
+                Response::Log(Some(page)) => page,
+                Response::Log(None) => return Ok(None),
                 _ => break,
             };
             bytes.extend_from_slice(&page.bytes);
@@ -114,10 +111,9 @@ pub async fn compare_history(
     log: &HistoryMark,
     timeout: Duration,
 ) -> Result<Option<Descent>, ClientError> {
-    let call = ExtendedCall::CompareHistory(log.clone());
-    match ask_extended_over(&node.wire, call, Instant::now() + timeout).await? {
-        ExtendedResponse::History(descent) => Ok(descent),
-        ExtendedResponse::Refused(refused) => Err(refused.into()),
+    let call = Call::CompareHistory(log.clone());
+    match ask_over(&node.wire, call, Instant::now() + timeout).await? {
+        Response::History(descent) => Ok(descent),
         _ => Err(unexpected()),
     }
 }
@@ -128,9 +124,8 @@ pub async fn compare_history(
 /// See [`ClientError`].
 pub async fn forget_backups(client: &Client, node: NodeId) -> Result<Vec<u64>, ClientError> {
     let wire = client.dial(node, client.deadline()).await?;
-    match ask_extended_over(&wire, ExtendedCall::ForgetBackups, client.deadline()).await? {
-        ExtendedResponse::Forgotten(backups) => Ok(backups),
-        ExtendedResponse::Refused(refused) => Err(refused.into()),
+    match ask_over(&wire, Call::ForgetBackups, client.deadline()).await? {
+        Response::Forgotten(backups) => Ok(backups),
         _ => Err(unexpected()),
     }
 }

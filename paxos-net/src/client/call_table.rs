@@ -16,11 +16,9 @@ use paxos_core::{NodeId, Operation, Slot};
 use rustc_hash::FxHashMap;
 use slab::Slab;
 use tokio::runtime::{Handle, Id as RuntimeId};
-use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::error::NoResponse;
-use crate::wire::extension::ExtendedResponse;
 use crate::wire::protocol::{Call, ClientResponse, Response};
 
 /// After this many requests for sessions in a row, a node may let further ones wait for a turn.
@@ -64,7 +62,6 @@ struct Waiting {
     calls: Slab<WaitingCall>,
     /// The keys of the calls without a response, by id. Keys are reused, ids are not.
     unanswered: FxHashMap<u64, usize>,
-    extended: BTreeMap<u64, oneshot::Sender<Option<ExtendedResponse>>>,
     /// The node has sent no packets for some time.
     silent: bool,
     closed: Option<String>,
@@ -86,12 +83,6 @@ struct WaitingCall {
     may_be_held: bool,
     /// The deadline of a call that waits without a timer.
     untimed_until: Option<Instant>,
-}
-
-/// Removes an extended call from the table when its future is dropped.
-struct SentExtendedCall<'a> {
-    table: &'a CallTable,
-    id: u64,
 }
 
 impl CallTable {
@@ -133,20 +124,6 @@ impl CallTable {
         Ok(SentCall { table: self.clone(), key })
     }
 
-    /// Passes a new id to `send`, and waits for the extended response with that id.
-    pub(super) async fn call_extended(
-        &self,
-        send: impl FnOnce(u64) -> Result<(), NoResponse>,
-    ) -> Result<ExtendedResponse, NoResponse> {
-        let id = self.next_id();
-        let (response, receiver) = oneshot::channel();
-        self.open()?.extended.insert(id, response);
-        let _sent = SentExtendedCall { table: self, id };
-        send(id)?;
-        let response = receiver.await.map_err(|_| self.waiting.lock().lost())?;
-        response.ok_or_else(|| NoResponse::Lost("the response is invalid".to_owned()))
-    }
-
     /// Passes a response to its call.
     pub(super) fn complete(&self, response: ClientResponse) {
         if let Response::AddressesChanged { from, addresses } = response.response {
@@ -162,12 +139,6 @@ impl CallTable {
         waiting.calls[key].response = Some(response);
         let waker = waiting.calls[key].waker.take();
         wake(waiting, waker);
-    }
-
-    pub(super) fn complete_extended(&self, id: u64, response: Option<ExtendedResponse>) {
-        if let Some(call) = self.waiting.lock().extended.remove(&id) {
-            call.send(response).ok();
-        }
     }
 
     pub(super) fn expected(&self) -> Expected {
@@ -225,7 +196,6 @@ impl CallTable {
         let mut waiting = self.waiting.lock();
         waiting.closed = Some(reason);
         waiting.unanswered.clear();
-        waiting.extended.clear();
         let wakers: Vec<_> =
             waiting.calls.iter_mut().filter_map(|(_, call)| call.waker.take()).collect();
         wake(waiting, wakers);
@@ -371,12 +341,6 @@ impl Drop for SentCall {
         let mut waiting = self.table.waiting.lock();
         let call = waiting.calls.remove(self.key);
         waiting.unanswered.remove(&call.id);
-    }
-}
-
-impl Drop for SentExtendedCall<'_> {
-    fn drop(&mut self) {
-        self.table.waiting.lock().extended.remove(&self.id);
     }
 }
 

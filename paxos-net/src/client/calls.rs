@@ -25,7 +25,6 @@ use super::window::{Window, is_large};
 use super::wire::{RequestPermit, Wire};
 use super::{Client, rejected, unexpected};
 use crate::transport::dial::DialError;
-use crate::wire::extension::{ExtendedCall, ExtendedResponse};
 use crate::wire::protocol::{Call, ClientResponse, Refused, Response, Unavailable};
 
 /// Time limit for a call to all nodes. See [`Client::answer_deadline`] for distant ones.
@@ -612,19 +611,6 @@ pub(super) async fn ask_over(
             response => Ok(response),
         },
         Ok(Err(error)) => Err(unreachable(node, error.to_string())),
-        Err(_) => Err(unreachable(node, "no answer in time".to_owned())),
-    }
-}
-
-/// Sends an extended call over this connection, without retries.
-pub(super) async fn ask_extended_over(
-    wire: &Wire,
-    call: ExtendedCall,
-    deadline: Instant,
-) -> Result<ExtendedResponse, ClientError> {
-    let node = wire.welcome().node;
-    match timeout_at(deadline, wire.call_extended(call)).await {
-        Ok(answer) => answer.map_err(|error| unreachable(node, error.to_string())),
         Err(_) => Err(unreachable(node, "no answer in time".to_owned())),
     }
 }

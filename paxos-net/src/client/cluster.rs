@@ -8,15 +8,15 @@ use paxos_core::{LinkMeasurement, Manifest, Membership, NodeId, Outcome, Slot};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::calls::{
-    ALL_NODES_TIMEOUT, Boxed, FailedCall, ask_extended_over, ask_over, no_answer_in_time,
-};
+use super::calls::{ALL_NODES_TIMEOUT, Boxed, FailedCall, ask_over, no_answer_in_time};
 use super::error::ClientError;
 use super::health::{AnswersByNode, ClusterHealth, NodeAnswers, newest_members};
 use super::wire::Wire;
 use super::{Client, rejected, unexpected};
-use crate::wire::extension::{ExtendedCall, ExtendedResponse, HeartbeatPage, NodeDetails};
-use crate::wire::protocol::{Call, ChangeRecord, MembersReport, NodeReport, Response};
+use crate::wire::protocol::details::{HeartbeatPage, NodeDetails};
+use crate::wire::protocol::{
+    Call, ChangeRecord, MembersReport, MembershipRequest, NodeReport, Response,
+};
 
 /// [`Client::members`] waits at least this long for further answers after the first one.
 const FURTHER_ANSWERS: Duration = Duration::from_millis(300);
@@ -129,7 +129,7 @@ impl Client {
         base: Slot,
         membership: Membership,
     ) -> Result<Slot, ClientError> {
-        self.change_members(Call::Reconfigure { base, membership: Box::new(membership) }).await
+        self.change_members(MembershipRequest::checked(base, membership)).await
     }
 
     /// Like [`Client::reconfigure`], even if the change stops the cluster. Only the return of the
@@ -142,11 +142,12 @@ impl Client {
         base: Slot,
         membership: Membership,
     ) -> Result<Slot, ClientError> {
-        let call = Call::Reconfigure { base, membership: Box::new(membership) };
-        self.change_members(call.forced()).await
+        let checked = MembershipRequest::checked(base, membership);
+        self.change_members(MembershipRequest { is_forced: true, ..checked }).await
     }
 
-    async fn change_members(&self, call: Call) -> Result<Slot, ClientError> {
+    async fn change_members(&self, request: MembershipRequest) -> Result<Slot, ClientError> {
+        let call = Call::Reconfigure(Box::new(request));
         match self.ask_with_growing_timeout(&call).await {
             Ok((Response::Done(Outcome::Reconfigured(from)), _)) => Ok(from),
             // An earlier attempt of this call may have made the change that caused the rejection.
@@ -268,9 +269,8 @@ impl Client {
     pub async fn heartbeats(&self, node: NodeId, first: u64) -> Result<HeartbeatPage, ClientError> {
         let deadline = self.deadline();
         let wire = self.dial(node, deadline).await?;
-        match ask_extended_over(&wire, ExtendedCall::Heartbeats(first), deadline).await? {
-            ExtendedResponse::Heartbeats(page) => Ok(page),
-            ExtendedResponse::Refused(refused) => Err(refused.into()),
+        match ask_over(&wire, Call::Heartbeats(first), deadline).await? {
+            Response::Heartbeats(page) => Ok(page),
             _ => Err(unexpected()),
         }
     }
@@ -348,9 +348,8 @@ pub(super) async fn details_over(
     wire: &Wire,
     deadline: Instant,
 ) -> Result<NodeDetails, ClientError> {
-    match ask_extended_over(wire, ExtendedCall::Details, deadline).await? {
-        ExtendedResponse::Details(details) => Ok(details),
-        ExtendedResponse::Refused(refused) => Err(refused.into()),
+    match ask_over(wire, Call::Details, deadline).await? {
+        Response::Details(details) => Ok(*details),
         _ => Err(unexpected()),
     }
 }

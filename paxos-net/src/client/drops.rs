@@ -7,13 +7,12 @@ use paxos_core::internal::CommandPlace;
 use paxos_core::service::batch::COMMAND_MAX;
 use tokio::time::{Instant, sleep};
 
-use super::calls::ask_extended_over;
+use super::calls::ask_over;
 use super::error::ClientError;
 use super::wire::Wire;
 use super::{Client, unexpected};
 use crate::wire::drops::{FailedCommand, FailurePage};
-use crate::wire::extension::{ExtendedCall, ExtendedResponse};
-use crate::wire::protocol::Refused;
+use crate::wire::protocol::{Call, Response};
 
 /// The limit on the JSON of a command, which repeats the names of its fields.
 const JSON_MAX: usize = 256 * COMMAND_MAX;
@@ -33,7 +32,7 @@ pub async fn read_failure(
     let wire = client.dial(node, client.deadline()).await?;
     let mut json = String::new();
     while json.len() < JSON_MAX {
-        let call = ExtendedCall::ReadFailure { place, offset: json.len() };
+        let call = Call::ReadFailure { place, offset: json.len() };
         let Some(page) = ask_page(&wire, &call, client.deadline()).await? else { return Ok(None) };
         let Some(text) = &page.part.command else { return Ok(Some(page.part)) };
         json.push_str(text);
@@ -49,17 +48,15 @@ pub async fn read_failure(
 
 async fn ask_page(
     wire: &Wire,
-    call: &ExtendedCall,
+    call: &Call,
     deadline: Instant,
 ) -> Result<Option<FailurePage>, ClientError> {
     loop {
-        match ask_extended_over(wire, call.clone(), deadline).await? {
-            ExtendedResponse::Failure(page) => return Ok(page),
-            ExtendedResponse::Refused(Refused::Busy) if Instant::now() < deadline => {
-                sleep(BUSY_DELAY).await
-            }
-            ExtendedResponse::Refused(refused) => return Err(refused.into()),
-            _ => return Err(unexpected()),
+        match ask_over(wire, call.clone(), deadline).await {
+            Ok(Response::Failure(page)) => return Ok(page.map(|page| *page)),
+            Ok(_) => return Err(unexpected()),
+            Err(ClientError::Busy) if Instant::now() < deadline => sleep(BUSY_DELAY).await,
+            Err(error) => return Err(error),
         }
     }
 }

@@ -9,7 +9,8 @@ use super::Client;
 use super::calls::RETRY_DELAY_MAX;
 use super::error::ClientError;
 use super::setting::ReplicatedSetting;
-use crate::wire::extension::{ExtendedCall, NodeDetails};
+use crate::wire::protocol::Call;
+use crate::wire::protocol::details::NodeDetails;
 
 impl Client {
     /// The limits on idempotency keys after every change that was acknowledged before, and how
@@ -68,8 +69,8 @@ impl ReplicatedSetting for KeyLimitsChange {
     const NAME: &'static str = "the table of idempotency keys";
     type Status = KeyUsage;
 
-    fn call(self) -> ExtendedCall {
-        ExtendedCall::ChangeKeyLimits(self)
+    fn call(self) -> Call {
+        Call::ChangeKeyLimits(self)
     }
 
     fn status(_: &Membership, details: NodeDetails) -> Option<KeyUsage> {

@@ -7,7 +7,8 @@ use paxos_core::{LeaseChange, Membership, format_duration};
 use super::Client;
 use super::error::ClientError;
 use super::setting::ReplicatedSetting;
-use crate::wire::extension::{ExtendedCall, NodeDetails};
+use crate::wire::protocol::Call;
+use crate::wire::protocol::details::NodeDetails;
 
 /// The leader leases of a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,8 +56,8 @@ impl ReplicatedSetting for LeaseChange {
     const NAME: &'static str = "the lease";
     type Status = LeaseStatus;
 
-    fn call(self) -> ExtendedCall {
-        ExtendedCall::ChangeLease(self)
+    fn call(self) -> Call {
+        Call::ChangeLease(self)
     }
 
     fn status(membership: &Membership, details: NodeDetails) -> Option<LeaseStatus> {

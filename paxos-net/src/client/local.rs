@@ -15,7 +15,6 @@ use crate::endpoint::state::counts::EndpointReport;
 use crate::endpoint::state::service::{Caller, Replies};
 use crate::endpoint::state::{Shared, StopCallback};
 use crate::transport::dial::DialError;
-use crate::wire::extension::{ExtendedCall, ExtendedResponse};
 use crate::wire::protocol::{ClientRequest, ClientResponse, ClientWelcome, VERSION};
 
 /// Maximum number of requests in progress at a node in this process, for one identity. Further ones
@@ -157,11 +156,6 @@ impl LocalConnection {
     pub(super) fn send(&self, request: ClientRequest) -> Result<(), NoResponse> {
         self.endpoint()?.service.requests(self.caller.clone(), vec![request]);
         Ok(())
-    }
-
-    /// Has the node answer an extended call.
-    pub(super) fn call_extended(&self, call: ExtendedCall) -> Result<ExtendedResponse, NoResponse> {
-        Ok(self.endpoint()?.service.extended_call(&self.caller, call))
     }
 
     fn endpoint(&self) -> Result<Arc<Shared>, NoResponse> {

@@ -8,8 +8,8 @@ use serde::Serialize;
 use super::cluster_status::{ClusterStatus, NodeState, NodeStatus, Observation};
 use super::failover::Failover;
 use crate::wire::drops::DroppedCommands;
-use crate::wire::extension::{CommandRate, NetworkDetails, NodeDetails};
 use crate::wire::finding::HealthFinding;
+use crate::wire::protocol::details::{CommandRate, NetworkDetails, NodeDetails};
 
 /// An [`Observation`], and what a person wants to know first.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
@@ -98,7 +98,7 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::wire::extension::Versions;
+    use crate::wire::protocol::details::Versions;
 
     fn overview(states: [&'static str; 3], policy: ElectionPolicy) -> Overview {
         let nodes = (1..).zip(states).map(|(node, state)| NodeStatus {

@@ -5,12 +5,11 @@ use std::time::Duration;
 use paxos_core::{Life, NodeId, Outcome};
 use tokio::time::{Instant, timeout_at};
 
-use super::calls::{ask_extended_over, no_answer_in_time};
+use super::calls::{ask_over, no_answer_in_time};
 use super::cluster::members_over;
 use super::error::ClientError;
 use super::{Client, rejected, unexpected};
-use crate::wire::extension::{ExtendedCall, ExtendedResponse};
-use crate::wire::protocol::{Call, MembersReport, Response};
+use crate::wire::protocol::{Call, MembersReport, MembershipRequest, Response};
 
 /// With an adaptive timeout, a rejoin waits this long for the leader. The leader limits its own
 /// checks, so this time passes only while a proposed change is not chosen.
@@ -37,13 +36,12 @@ impl Client {
         let deadline = self.deadline();
         let wire = self.dial(leader, deadline).await?;
         let members = members_over(&wire, deadline).await?;
-        match ask_extended_over(&wire, ExtendedCall::Life(node), deadline).await? {
-            ExtendedResponse::Life { from, life } if from == members.from => {
+        match ask_over(&wire, Call::Life(node), deadline).await? {
+            Response::Life { from, life } if from == members.from => {
                 Ok(RejoinPlan { members, former: life })
             }
             // The membership has changed between the two answers.
-            ExtendedResponse::Life { .. } => Err(ClientError::Busy),
-            ExtendedResponse::Refused(refused) => Err(refused.into()),
+            Response::Life { .. } => Err(ClientError::Busy),
             _ => Err(unexpected()),
         }
     }
@@ -63,7 +61,8 @@ impl Client {
     /// must stay unused: another process may have received it.
     pub async fn rejoin(&self, plan: &RejoinPlan) -> Result<Life, ClientError> {
         let MembersReport { from, membership, .. } = &plan.members;
-        let call = Call::rejoin(*from, membership.clone());
+        let checked = MembershipRequest::checked(*from, membership.clone());
+        let call = Call::Reconfigure(Box::new(MembershipRequest { is_rejoin: true, ..checked }));
         let wire = self.dial(self.leader().await?, self.deadline()).await?;
         let timeout = if self.timeout_round_trips > 0 { REJOIN_TIMEOUT } else { self.timeout() };
         let unknown = ClientError::ChangeOutcomeUnknown;

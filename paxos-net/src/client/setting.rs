@@ -6,12 +6,13 @@ use paxos_core::{Membership, Slot};
 use tokio::time::{Instant, sleep};
 
 use super::Client;
-use super::calls::{Boxed, ask_extended_over};
+use super::calls::{Boxed, ask_over};
 use super::cluster::{details_over, members_over};
 use super::error::ClientError;
 use super::wire::Wire;
-use crate::wire::extension::{ExtendedCall, ExtendedResponse, NodeDetails};
+use crate::wire::protocol::Call;
 use crate::wire::protocol::Refused;
+use crate::wire::protocol::details::NodeDetails;
 
 /// The delay before a node is asked again.
 const RETRY_DELAY: Duration = Duration::from_millis(25);
@@ -28,7 +29,7 @@ pub(super) trait ReplicatedSetting: Copy + Send + Sync + 'static {
     const NAME: &'static str;
     type Status: Send;
 
-    fn call(self) -> ExtendedCall;
+    fn call(self) -> Call;
     /// The setting at a node; `None` if the node does not report it yet.
     fn status(membership: &Membership, details: NodeDetails) -> Option<Self::Status>;
     fn is_applied(self, status: &Self::Status) -> bool;
@@ -107,15 +108,15 @@ impl<C: ReplicatedSetting> SettingCall<'_, C> {
         change: C,
         deadline: Instant,
     ) -> Result<(), ClientError> {
-        match ask_extended_over(wire, change.call(), deadline).await {
-            Ok(ExtendedResponse::Refused(Refused::Unsupported)) => {
+        match ask_over(wire, change.call(), deadline).await {
+            Err(ClientError::Refused(Refused::Unsupported)) => {
                 Err(ClientError::Configuration(change.why_invalid()))
             }
-            Ok(ExtendedResponse::Refused(refused)) => Err(refused.into()),
-            answer => {
+            answer @ (Ok(_) | Err(ClientError::Unreachable { .. })) => {
                 self.may_be_proposed = true;
                 answer.map(drop)
             }
+            Err(refusal) => Err(refusal),
         }
     }
 

@@ -20,15 +20,16 @@ use crate::transport::congestion;
 use crate::transport::dial::{self, DialError};
 use crate::transport::network::Network;
 use crate::transport::packets::DialConfig;
+use crate::wire::call_frames::{JsonFrame, decode_response};
 use crate::wire::close::{self, Close};
 use crate::wire::codec::Codec;
-use crate::wire::extension::{EARLY_OPEN_ID, ExtendedCall, ExtendedFrame, ExtendedResponse};
 use crate::wire::frame::{
     self, CLIENT_FRAME_MAX, Ended, FrameReader, FrameTooLarge, NotQueued, Outbox, RESULT_FRAME_MAX,
 };
+use crate::wire::protocol::client::EARLY_OPEN_ID;
 use crate::wire::protocol::{
-    Call, ClientHello, ClientRequest, ClientResponse, ClientWelcome, NOTIFICATION_ID, Refused,
-    Response, VERSION,
+    Call, ClientHello, ClientRequest, ClientResponse, ClientWelcome, NOTIFICATION_ID, Response,
+    VERSION,
 };
 
 /// Maximum number of bytes of requests that wait to be sent.
@@ -305,6 +306,9 @@ impl Wire {
         let sent = self.calls.register(id, can_move, self.calls.may_be_held(call))?;
         let timeout_ms = timeout.as_millis() as u64;
         match &self.transport {
+            Transport::Quic(quic) if call.bypasses_gateway() => {
+                quic.send(JsonFrame::wrap(id, call), None)?;
+            }
             Transport::Quic(quic) => {
                 let command = match call {
                     Call::Operate(operation) => operation.command(),
@@ -338,22 +342,6 @@ impl Wire {
         let answer = self.early_open.lock().take()?.take_if(|_| true)?;
         let Response::Done(Outcome::Opened(session)) = answer.response else { return None };
         Some(session)
-    }
-
-    /// Sends an extended call and waits for the response. A node that is too old for the call does
-    /// not receive it.
-    pub(crate) async fn call_extended(
-        &self,
-        call: ExtendedCall,
-    ) -> Result<ExtendedResponse, NoResponse> {
-        if self.welcome.version < call.since().protocol() {
-            return Ok(ExtendedResponse::Refused(Refused::Unsupported));
-        }
-        let quic = match &self.transport {
-            Transport::Quic(quic) => quic,
-            Transport::Local(local) => return local.call_extended(call),
-        };
-        self.calls.call_extended(|id| quic.send(ExtendedFrame::wrap(id, &call), None)).await
     }
 }
 
@@ -395,12 +383,9 @@ impl QuicConnection {
                     Err(_) => return close::describe(&self.connection.closed().await),
                 };
                 for frame in frames {
-                    match self.codec.decode::<ClientResponse>(&frame) {
+                    match decode_response(self.codec, &frame) {
                         Ok(response) => self.calls.complete(response),
-                        Err(error) => match ExtendedFrame::response(self.codec, &frame) {
-                            Some((id, response)) => self.calls.complete_extended(id, response),
-                            None => return error.to_string(),
-                        },
+                        Err(error) => return error.to_string(),
                     }
                 }
             }

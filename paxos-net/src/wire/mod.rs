@@ -2,11 +2,11 @@
 //! and the codes with which a connection is closed.
 
 pub(crate) mod backup;
+pub(crate) mod call_frames;
 pub(crate) mod close;
 pub mod codec;
 pub(crate) mod discovery;
 pub(crate) mod drops;
-pub(crate) mod extension;
 pub(crate) mod finding;
 pub(crate) mod founding;
 pub mod frame;
@@ -18,9 +18,8 @@ pub(crate) mod receipts;
 pub use backup::{BackupCondition, BackupProgress, LogPage, LogPageRequest};
 pub use discovery::PeerDetails;
 pub use drops::{DroppedCommand, DroppedCommands, FailedCommand};
-pub use extension::{
-    CommandRate, ExtendedCall, ExtendedResponse, HeartbeatPage, NetworkDetails, NodeDetails,
-    ReceivedHeartbeat, Versions,
-};
 pub use finding::{CatchUpProgress, CatchUpStep, HealthFinding, Severity, Symptom};
 pub use peer_list::PeerList;
+pub use protocol::details::{
+    CommandRate, HeartbeatPage, NetworkDetails, NodeDetails, ReceivedHeartbeat, Versions,
+};

@@ -238,7 +238,7 @@ async fn an_unknown_call_is_unsupported_and_the_connection_continues() {
 }
 
 #[tokio::test]
-async fn an_unknown_extended_call_is_unsupported() {
+async fn an_unknown_call_in_a_json_frame_is_unsupported() {
     let mut client = Program::client(Codec::Binary, VERSION + 1).await;
     client.read::<ClientWelcome>().await;
     let call = VersionEnvelope::new(FrameworkVersion::V2, (7u64, r#""Future""#));
@@ -248,7 +248,7 @@ async fn an_unknown_extended_call_is_unsupported() {
 }
 
 #[tokio::test]
-async fn a_service_without_extended_calls_refuses_them_with_either_codec() {
+async fn a_call_in_a_json_frame_gets_its_response_with_either_codec() {
     let (world, _, endpoint) = one_node();
     for codec in [Codec::Binary, Codec::Json] {
         let mut config = world.client_config(&[(1, &endpoint)]);

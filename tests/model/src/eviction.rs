@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use paxos_core::{NodeId, Record, RoleKind, Slot};
+use paxos_core::{Effect, NodeId, Record, RoleKind, Slot};
 use paxos_probes::role_state::edit;
 use serde_json::json;
 
@@ -41,14 +41,17 @@ pub(super) enum EvictionBug {
 
 impl Bug for EvictionBug {
     fn handled(&self, _: RoleKind, _: &Node, after: &mut Node) {
-        match (self, &mut after.acceptor) {
-            (Self::PromisesFromMemory, Some(acceptor)) => {
-                edit(acceptor, |state| state["eviction"]["end"] = json!(0));
-            }
-            // The record of the promise is not among the unsynced writes yet.
-            (Self::ReadsBeforeSync, _) => after.take_vote_fetch(),
-            _ => {}
+        if let (Self::PromisesFromMemory, Some(acceptor)) = (self, &mut after.acceptor) {
+            edit(acceptor, |state| state["eviction"]["end"] = json!(0));
         }
+    }
+
+    fn effects(&self, _: RoleKind, _: &Node, mut effects: Vec<Effect>) -> Vec<Effect> {
+        if *self == Self::ReadsBeforeSync {
+            // The record of the promise is not among the unsynced writes yet.
+            effects.sort_by_key(|effect| !matches!(effect, Effect::ReadVotes(_)));
+        }
+        effects
     }
 
     fn reads(&self, mut records: Vec<Record>) -> Vec<Record> {

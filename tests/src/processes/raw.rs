@@ -7,13 +7,12 @@ use paxos_core::{ClusterId, FrameworkVersion, NodeId, VersionEnvelope};
 use paxos_net::codec::Codec;
 use paxos_net::frame::{CLIENT_FRAME_MAX, FrameDecoder, append};
 use paxos_net::identity::server_name;
+use paxos_net::internal::decode_response;
 use paxos_net::protocol::{ClientHello, ClientRequest, ClientResponse, ClientWelcome, VERSION};
-use paxos_net::{ExtendedCall, ExtendedResponse};
 use quinn::crypto::rustls::QuicClientConfig;
 use quinn::{ClientConfig, Connection, ConnectionError, Endpoint, RecvStream, SendStream};
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
-use serde::de::DeserializeOwned;
 
 use crate::processes::Cluster;
 
@@ -112,7 +111,8 @@ impl RawClient {
         let (mut send, mut receive) = raw.connection.open_bi().await.expect("one stream is free");
         send.write_all(&hello(protocol)).await.expect("the connection is open");
         let mut decoder = FrameDecoder::new(CLIENT_FRAME_MAX);
-        let welcome = read(&mut receive, &mut decoder).await;
+        let frame = read(&mut receive, &mut decoder).await;
+        let welcome = Codec::Binary.decode(&frame).expect("nodes send valid frames");
         RawClient { send, receive, decoder, welcome, raw }
     }
 
@@ -127,27 +127,13 @@ impl RawClient {
         let answers = async {
             let mut answers = Vec::new();
             while answers.len() < requests.len() {
-                answers.push(read(receive, decoder).await);
+                let frame = read(receive, decoder).await;
+                answers
+                    .push(decode_response(Codec::Binary, &frame).expect("nodes send valid frames"));
             }
             answers
         };
         tokio::join!(sending, answers).1
-    }
-
-    /// Sends an extended call, and returns its answer.
-    pub async fn call_extended(&mut self, call: &ExtendedCall) -> ExtendedResponse {
-        let json: String = self.exchange_extended(call).await;
-        serde_json::from_str(&json).expect("nodes send valid answers")
-    }
-
-    async fn exchange_extended<T: DeserializeOwned>(&mut self, call: &ExtendedCall) -> T {
-        let json = serde_json::to_string(call).expect("plain data always encodes");
-        let frame = VersionEnvelope::new(FrameworkVersion::V2, (1_u64, json));
-        let mut bytes = Vec::new();
-        append(&mut bytes, Codec::Binary, &frame, CLIENT_FRAME_MAX).expect("the call is short");
-        self.send.write_all(&bytes).await.expect("the connection is open");
-        let answer: VersionEnvelope<(u64, T)> = read(&mut self.receive, &mut self.decoder).await;
-        answer.body.1
     }
 
     /// Sends all requests and reads no answers. The node may close the connection.
@@ -173,16 +159,22 @@ fn hello(protocol: u32) -> Vec<u8> {
 fn encode(requests: &[ClientRequest]) -> Vec<u8> {
     let mut bytes = Vec::new();
     for request in requests {
-        append(&mut bytes, Codec::Binary, request, CLIENT_FRAME_MAX)
-            .expect("the message is below the limit");
+        let appended = if request.call.bypasses_gateway() {
+            let json = serde_json::to_string(&request.call).expect("plain data always encodes");
+            let frame = VersionEnvelope::new(FrameworkVersion::V2, (request.id, json));
+            append(&mut bytes, Codec::Binary, &frame, CLIENT_FRAME_MAX)
+        } else {
+            append(&mut bytes, Codec::Binary, request, CLIENT_FRAME_MAX)
+        };
+        appended.expect("the message is below the limit");
     }
     bytes
 }
 
-async fn read<T: DeserializeOwned>(receive: &mut RecvStream, decoder: &mut FrameDecoder) -> T {
+async fn read(receive: &mut RecvStream, decoder: &mut FrameDecoder) -> Vec<u8> {
     loop {
         if let Some(frame) = decoder.next_frame().expect("nodes respect the frame limit") {
-            return Codec::Binary.decode(&frame).expect("nodes send valid frames");
+            return frame.to_vec();
         }
         let chunk = receive.read_chunk(1 << 16, true).await.expect("the connection is open");
         decoder.push(&chunk.expect("the stream is open").bytes);

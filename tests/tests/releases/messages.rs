@@ -3,10 +3,11 @@
 use std::fs;
 
 use paxos_core::{ClusterEntry, Message, UpkeepMessage, VersionEnvelope};
+use paxos_net::Codec;
 use paxos_net::protocol::{
-    ClientHello, ClientRequest, ClientResponse, ClientWelcome, Hello, HelloAnswer, Relay,
+    Call, ClientHello, ClientRequest, ClientResponse, ClientWelcome, Hello, HelloAnswer, Relay,
+    Response,
 };
-use paxos_net::{Codec, ExtendedCall, ExtendedResponse};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -49,10 +50,10 @@ fn assert_kept(release: &str, file: &str) {
                 assert_same::<VersionEnvelope<ClusterEntry>>(&bytes, json);
                 assert_eq!(ClusterEntry::decode(&bytes).expect(json).encode(), bytes);
             }
-            "ExtendedCall" => assert_eq!(encoded_again::<ExtendedCall>(json), json),
+            "ExtendedCall" => assert_eq!(encoded_again::<Call>(json), json),
             // A response may gain fields.
             "ExtendedResponse" => {
-                let new = encoded_again::<ExtendedResponse>(json);
+                let new = encoded_again::<Response>(json);
                 let is_kept = is_kept(&json.parse().unwrap(), &new.parse().unwrap());
                 assert!(is_kept, "{json}\n{new}");
             }

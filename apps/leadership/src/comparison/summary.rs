@@ -1,7 +1,5 @@
 //! Summary statistics of the runs of a cell.
 
-use std::time::Duration;
-
 use crate::cluster::outcome::TrialOutcome;
 use crate::cluster::scenario::Scenario;
 use crate::comparison::experiment::Cell;

@@ -64,7 +64,7 @@ impl Pending {
 
     /// Whether it is a membership change that is not forced.
     pub(super) fn needs_guard(&self) -> bool {
-        matches!(self.call, Call::Reconfigure { .. }) && !self.call.is_forced()
+        matches!(&self.call, Call::Reconfigure(request) if !request.is_forced)
     }
 
     /// Whether the request needs a leader, not only the state of this node.
@@ -81,7 +81,7 @@ impl Pending {
     /// If a node asks for its own rejoin, the request gets the identity that marks one in the log.
     pub(super) fn recognise_rejoin(&mut self) {
         if let Some(node) = self.identity.strip_prefix("peer/").and_then(|id| id.parse().ok())
-            && self.call.take_rejoin()
+            && matches!(&self.call, Call::Reconfigure(request) if request.is_rejoin && !request.is_forced)
         {
             self.identity = Reconfigure::by_rejoin_of(NodeId(node)).into();
         }

@@ -517,6 +517,10 @@ impl RequestTable {
         pending.recognise_rejoin();
         match pending.call {
             Call::Ping => return self.answer(pending, Response::Pong),
+            // Only a peer can pass such a call to the gateway, and a correct one never does.
+            _ if pending.call.bypasses_gateway() => {
+                return self.answer(pending, Response::Refused(Refused::Unsupported));
+            }
             _ if pending.call.needs_admin()
                 && !pending.is_from_admin()
                 && pending.rejoining_node().is_none() =>

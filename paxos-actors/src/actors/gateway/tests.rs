@@ -11,8 +11,8 @@ use paxos_core::{
     Time,
 };
 use paxos_net::protocol::{
-    Call, ChangeRecord, ClientRequest, ClientResponse, Forwarded, Refused, Relay, Response,
-    Unavailable,
+    Call, ChangeRecord, ClientRequest, ClientResponse, Forwarded, MembershipRequest, Refused,
+    Relay, Response, Unavailable,
 };
 use paxos_net::{Caller, Replies};
 
@@ -180,9 +180,9 @@ fn membership() -> Membership {
 fn a_forced_membership_change_is_proposed_alone_and_requires_an_admin() {
     let mut table = table(GatewayOptions::default());
     let base = Slot(1);
-    let membership = Box::new(membership());
     let change = |id| {
-        let call = Call::Reconfigure { base, membership: membership.clone() }.forced();
+        let checked = MembershipRequest::checked(base, membership());
+        let call = Call::Reconfigure(Box::new(MembershipRequest { is_forced: true, ..checked }));
         ClientRequest { id, timeout_ms: 1000, call }
     };
     let admin = Caller { identity: "admin/ada".into(), ..caller() };
@@ -653,7 +653,8 @@ fn a_command_that_expired_during_a_pause_is_not_sent_before_the_next_tick() {
 fn only_a_node_can_ask_for_a_rejoin_and_only_for_its_own() {
     let rejoining = |identity: &str, base| {
         let mut table = table(GatewayOptions::default());
-        let call = Call::Reconfigure { base: Slot(base), membership: Box::new(membership()) };
+        let call =
+            Call::Reconfigure(Box::new(MembershipRequest::checked(Slot(base), membership())));
         let caller = Caller { identity: identity.into(), ..caller() };
         table.requests(Time(0), caller, vec![ClientRequest { id: 1, timeout_ms: 1000, call }]);
         (table.rejoining_node(), table.waiting())

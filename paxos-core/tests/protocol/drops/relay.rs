@@ -6,8 +6,8 @@ use std::time::Duration;
 use paxos_core::internal::{DropEntry, DropMessage, DropOutput, DropStatus, SlotWait};
 use paxos_core::upkeep::{Readings, UpkeepEffect, UpkeepInput, UpkeepOptions};
 use paxos_core::{
-    Ballot, DiskCondition, DivergenceCheck, ClusterEntry, UpkeepMessage, LeaderChange,
-    LinkMeasurement, LocalMessage, MembershipStatus, NodeId, Proposal, Replica, Slot, Time, Upkeep,
+    Ballot, ClusterEntry, DiskCondition, DivergenceCheck, LeaderChange, LinkMeasurement,
+    LocalMessage, MembershipStatus, NodeId, Proposal, Replica, Slot, Time, Upkeep, UpkeepMessage,
 };
 
 use super::verdict;

@@ -346,6 +346,11 @@ impl Seen {
             }
             Effect::ReadChunk { snapshot, .. } => self.served = Some(snapshot.end),
             Effect::MembershipChanged(status) => self.is_settled = status.settled,
+            Effect::StoreLease(_)
+            | Effect::ReadLog(_)
+            | Effect::ReadVotes(_)
+            | Effect::Beat { .. }
+            | Effect::Stamps { .. } => {}
             Effect::Alarm(why) => panic!("an alarm: {why}"),
             Effect::Send(_) | Effect::WriteChunk { .. } => {}
         }

@@ -6,8 +6,8 @@ use std::time::Duration;
 use paxos_core::NodeId;
 
 use crate::wire::backup::BackupCondition;
-use crate::wire::extension::NodeDetails;
 use crate::wire::finding::{HealthFinding, Symptom};
+use crate::wire::protocol::details::NodeDetails;
 
 /// A longer lag of a backup is a finding.
 pub const BACKUP_LAG_MAX: Duration = Duration::from_secs(10);

@@ -16,8 +16,8 @@ use super::cluster_status::{ClusterStatus, NodeState};
 use super::error::ClientError;
 use crate::transport::dial::DialError;
 use crate::wire::drops::{DroppedCommand, DroppedCommands};
-use crate::wire::extension::NodeDetails;
 use crate::wire::finding::{HealthFinding, Severity, Symptom};
+use crate::wire::protocol::details::NodeDetails;
 use crate::wire::protocol::{LinkReport, MembersReport, NodeReport, Unavailable};
 
 pub use self::survival::{StopRisk, shortfall_of_running};

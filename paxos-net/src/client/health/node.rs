@@ -6,8 +6,8 @@ use paxos_core::Status;
 use paxos_core::encoding::marks::printable;
 use paxos_core::upkeep::UpkeepStatus;
 
-use crate::wire::extension::NodeDetails;
 use crate::wire::finding::{HealthFinding, Severity, Symptom};
+use crate::wire::protocol::details::NodeDetails;
 use crate::wire::protocol::{NodeReport, Unavailable};
 
 /// A disk is slow if a write to the log takes longer on average, in microseconds.

@@ -8,7 +8,7 @@ use paxos_core::{Ballot, HostedRoles, Life, Member, Quorums, Slot, Status};
 
 use super::*;
 use crate::pki::credentials::CertificateReport;
-use crate::wire::extension::Versions;
+use crate::wire::protocol::details::Versions;
 
 /// The answers of a cluster in which node 1 leads.
 struct Cluster(AnswersByNode);

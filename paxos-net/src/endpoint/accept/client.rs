@@ -4,9 +4,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use paxos_core::service::batch::COMMAND_MAX;
-use paxos_core::{FrameworkVersion, IdempotencyKey, Operation, Rejection, VersionEnvelope};
+use paxos_core::{FrameworkVersion, IdempotencyKey, Operation, Rejection};
 use quinn::{Connection, ConnectionError, SendStream};
-use serde::Deserialize;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 use tracing::debug;
@@ -18,10 +17,11 @@ use crate::endpoint::state::service::Caller;
 use crate::legacy;
 use crate::pki::identity::IdentityRole;
 use crate::transport::congestion;
+use crate::wire::call_frames::ReceivedCall;
 use crate::wire::close::Close;
 use crate::wire::codec::Codec;
-use crate::wire::extension::{EARLY_OPEN_ID, ExtendedFrame, ExtendedResponse};
 use crate::wire::frame::{CLIENT_FRAME_MAX, Ended, FrameReader, Outbox};
+use crate::wire::protocol::client::EARLY_OPEN_ID;
 use crate::wire::protocol::{Call, ClientHello, ClientRequest, ClientResponse, Refused, Response};
 
 /// The name of this module in the log and in `RUST_LOG`.
@@ -161,52 +161,24 @@ fn accept_requests(
     caller: &Caller,
     frames: &[Bytes],
 ) -> Result<(), Close> {
-    let in_flight_max = shared.limits.requests_per_connection;
     let mut accepted = Vec::with_capacity(frames.len());
     let mut answered = Vec::new();
     for frame in frames {
-        let mut request: ClientRequest = match client.codec.decode_frame(frame) {
-            Ok(request) => request,
-            Err(_) if answer_other_call(shared, client, caller, frame) => continue,
-            Err(error) => {
+        let ReceivedCall { id, timeout_ms, call, is_json } =
+            ReceivedCall::decode(client.codec, frame).map_err(|error| {
                 shared.counts.undecodable.warn(&caller.identity, &error);
-                return Err(Close::UNDECODABLE);
+                Close::UNDECODABLE
+            })?;
+        match admit(shared, client, id, call) {
+            Ok(call) if is_json => {
+                let caller = Caller { replies: client.enveloped_replies(), ..caller.clone() };
+                shared.service.requests(caller, vec![ClientRequest { id, timeout_ms, call }]);
             }
-        };
-        if request.id == EARLY_OPEN_ID
-            && request.call == Call::Ping
-            && shared.service.leader() == Some(shared.hello.node)
-        {
-            request.call = Call::Operate(Operation::Open);
-        }
-        if request.call == Call::Ping {
-            answered.push(ClientResponse {
-                id: request.id,
-                leader: None,
-                response: Response::Pong,
-            });
-            continue;
-        }
-        let refusal = match request.call.payload_size() {
-            size if size > COMMAND_MAX => {
-                Some(Refused::TooLarge { size: size as u64, limit: COMMAND_MAX as u64 })
+            Ok(call) => accepted.push(ClientRequest { id, timeout_ms, call }),
+            Err(response) if is_json => {
+                client.respond_enveloped(ClientResponse { id, leader: None, response });
             }
-            _ if has_long_key(&request.call) => Some(Refused::Rejected(Rejection::InvalidKey)),
-            _ if client.in_flight() >= in_flight_max => {
-                shared.counts.busy.add();
-                Some(Refused::Busy)
-            }
-            _ => None,
-        };
-        match refusal {
-            Some(refusal) => {
-                let response = Response::Refused(refusal);
-                answered.push(ClientResponse { id: request.id, leader: None, response });
-            }
-            None => {
-                client.request_started();
-                accepted.push(request);
-            }
+            Err(response) => answered.push(ClientResponse { id, leader: None, response }),
         }
     }
     if !answered.is_empty() {
@@ -218,46 +190,37 @@ fn accept_requests(
     Ok(())
 }
 
+/// Counts a call as in flight, or returns the response with which the endpoint answers it.
+fn admit(
+    shared: &Shared,
+    client: &ClientConnection,
+    id: u64,
+    call: Option<Call>,
+) -> Result<Call, Response> {
+    let call = match call.ok_or(Response::Refused(Refused::Unsupported))? {
+        Call::Ping if id == EARLY_OPEN_ID && shared.service.leader() == Some(shared.hello.node) => {
+            Call::Operate(Operation::Open)
+        }
+        Call::Ping => return Err(Response::Pong),
+        call => call,
+    };
+    let size = call.payload_size();
+    let refusal = if size > COMMAND_MAX {
+        Refused::TooLarge { size: size as u64, limit: COMMAND_MAX as u64 }
+    } else if has_long_key(&call) {
+        Refused::Rejected(Rejection::InvalidKey)
+    } else if client.in_flight() >= shared.limits.requests_per_connection {
+        shared.counts.busy.add();
+        Refused::Busy
+    } else {
+        client.request_started();
+        return Ok(call);
+    };
+    Err(Response::Refused(refusal))
+}
+
 /// Such a key could carry invented reads, which a route would later take for its own.
 fn has_long_key(call: &Call) -> bool {
     let Call::Operate(Operation::RunOnce { key, .. }) = call else { return false };
     key.size() > IdempotencyKey::BYTES_MAX
-}
-
-/// Answers an extended or unknown call. Returns false if the frame is no request at all.
-fn answer_other_call(
-    shared: &Shared,
-    client: &Arc<ClientConnection>,
-    caller: &Caller,
-    frame: &[u8],
-) -> bool {
-    if let Ok(VersionEnvelope { body, .. }) =
-        client.codec.decode::<VersionEnvelope<ExtendedFrame>>(frame)
-    {
-        let client = client.clone();
-        let id = body.id;
-        let answer = move |response| client.respond_extended(id, &response);
-        match body.content() {
-            Some(call) => shared.service.begin_extended_call(caller, call, Box::new(answer)),
-            None => answer(ExtendedResponse::Refused(Refused::Unsupported)),
-        }
-        return true;
-    }
-    let Some(id) = id_of_unknown_call(client.codec, frame) else { return false };
-    let response = Response::Refused(Refused::Unsupported);
-    client.respond(&[ClientResponse { id, leader: None, response }]);
-    true
-}
-
-/// The id of a well-formed request with a call that cannot be decoded.
-fn id_of_unknown_call(codec: Codec, frame: &[u8]) -> Option<u64> {
-    #[derive(Deserialize)]
-    struct Head {
-        id: u64,
-    }
-    // serde reports an unknown variant as a custom error.
-    let is_well_formed = codec == Codec::Json
-        || postcard::from_bytes::<ClientRequest>(frame) == Err(postcard::Error::SerdeDeCustom);
-    let head = codec.decode_start::<Head>(frame)?;
-    is_well_formed.then_some(head.id)
 }

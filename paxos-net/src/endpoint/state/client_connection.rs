@@ -5,14 +5,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use parking_lot::Mutex;
-use paxos_core::{FrameworkVersion, NodeId, Slot, VersionEnvelope};
+use paxos_core::{NodeId, Slot};
 use tokio::sync::Notify;
 
 use crate::endpoint::state::counts::Counts;
 use crate::endpoint::state::service::Replies;
-use crate::wire::backup::LogPageFrame;
+use crate::wire::call_frames::EnvelopedResponse;
 use crate::wire::codec::Codec;
-use crate::wire::extension::{ExtendedFrame, ExtendedResponse};
 use crate::wire::frame::{CLIENT_FRAME_MAX, NotQueued, Outbox, RESULT_FRAME_MAX};
 use crate::wire::protocol::{ClientResponse, ClientWelcome, NOTIFICATION_ID, Response};
 
@@ -109,16 +108,21 @@ impl ClientConnection {
         }
     }
 
-    /// Like [`Self::respond`], for an extended call.
-    pub(crate) fn respond_extended(&self, id: u64, response: &ExtendedResponse) {
-        let queued = if let ExtendedResponse::Log(Some(page)) = response {
-            let frame = LogPageFrame { id, page: page.clone() };
-            let frame = VersionEnvelope::new(FrameworkVersion::V3, frame);
-            self.outbox.push(self.codec, &[frame], CLIENT_FRAME_MAX)
-        } else {
-            self.outbox.push(self.codec, &[ExtendedFrame::wrap(id, response)], CLIENT_FRAME_MAX)
-        };
-        if queued.is_err() {
+    /// Like [`Self::replies`], for a call in a JSON frame.
+    pub(crate) fn enveloped_replies(self: &Arc<Self>) -> Replies {
+        let client = self.clone();
+        Replies::to(move |responses| {
+            client.requests_done(responses.len());
+            for response in responses {
+                client.respond_enveloped(response);
+            }
+        })
+    }
+
+    /// Like [`Self::respond`], for a call in a JSON frame.
+    pub(crate) fn respond_enveloped(&self, response: ClientResponse) {
+        let frame = EnvelopedResponse::from(response);
+        if self.outbox.push(self.codec, &[frame], CLIENT_FRAME_MAX).is_err() {
             self.overflow.notify_one();
         }
     }

@@ -9,8 +9,7 @@ use paxos_core::service::limits::RESULT_MAX;
 use paxos_core::{Message, NodeId, RunAncestry};
 use tokio::sync::oneshot;
 
-use crate::wire::extension::{ExtendedCall, ExtendedResponse};
-use crate::wire::protocol::{ClientRequest, ClientResponse, Hello, PeerRefusal, Refused, Relay};
+use crate::wire::protocol::{ClientRequest, ClientResponse, Hello, PeerRefusal, Relay};
 
 /// A node, as seen by its endpoint. Every method must return immediately, because the tasks that
 /// read from the network call it.
@@ -68,23 +67,6 @@ pub trait Service: Send + Sync + 'static {
     fn check_ancestry(&self, peer: NodeId, ancestry: &RunAncestry) -> Result<(), PeerRefusal> {
         let _ = (peer, ancestry);
         Ok(())
-    }
-
-    /// Answers an extended call of a client. Default: [`Refused::Unsupported`].
-    fn extended_call(&self, caller: &Caller, call: ExtendedCall) -> ExtendedResponse {
-        let _ = (caller, call);
-        ExtendedResponse::Refused(Refused::Unsupported)
-    }
-
-    /// Like [`Service::extended_call`], for a client on the network. The answer may come later, and
-    /// from any thread. Default: the answer of that method.
-    fn begin_extended_call(
-        &self,
-        caller: &Caller,
-        call: ExtendedCall,
-        answer: Box<dyn FnOnce(ExtendedResponse) + Send>,
-    ) {
-        answer(self.extended_call(caller, call));
     }
 }
 

@@ -3,17 +3,22 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use paxos_core::internal::{CommandPlace, Descent, HistoryMark};
 use paxos_core::payload;
 use paxos_core::service::events::{FILTER_BYTES_MAX, FILTERS_MAX};
 use paxos_core::{
-    ClusterId, Manifest, Membership, NodeId, Operation, Outcome, Page, Position, ReadLevel,
-    Rejection, Slot, TopicFilter,
+    ClusterId, KeyLimitsChange, LeaseChange, Life, Manifest, NodeId, Operation, Outcome, Page,
+    Position, ReadLevel, Rejection, Slot, TopicFilter,
 };
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
+use super::change::MembershipRequest;
+use super::details::{HeartbeatPage, NodeDetails};
 use super::reports::{ChangeRecord, MembersReport, NodeReport};
 use super::unavailable::Unavailable;
+use crate::wire::backup::{BackupProgress, LogPage, LogPageRequest};
+use crate::wire::drops::FailurePage;
 
 /// The first frame of a client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -90,14 +95,8 @@ pub enum Call {
         /// The successor; `None`: the first voter that has caught up.
         to: Option<NodeId>,
     },
-    /// Change the membership, if the cluster works afterwards or the call is
-    /// [forced](Call::forced). For admins only.
-    Reconfigure {
-        /// The first slot governed by the membership that the change is based on.
-        base: Slot,
-        /// The new membership.
-        membership: Box<Membership>,
-    },
+    /// Change the membership. For admins only, except for a rejoin.
+    Reconfigure(Box<MembershipRequest>),
     /// Return the next events after a position as soon as there are any, or no events once the
     /// timeout of the request has passed. The node answers from the state that it has applied
     /// itself.
@@ -122,56 +121,35 @@ pub enum Call {
         /// The offset of the chunk in the snapshot, in bytes.
         offset: u64,
     },
+    /// Return the [`NodeDetails`].
+    Details,
+    /// Propose a change of the lease. Only an admin may ask, and only the leader. The details show
+    /// when the change is applied.
+    ChangeLease(LeaseChange),
+    /// Return the [`HeartbeatPage`] that begins with this number.
+    Heartbeats(u64),
+    /// Propose a change of the limits on idempotency keys, with the rules of `ChangeLease`.
+    ChangeKeyLimits(KeyLimitsChange),
+    /// Return a [`LogPage`]. Only an admin may ask.
+    ReadLog(LogPageRequest),
+    /// Note the progress of a continuous backup. Only an admin may ask.
+    ReportBackup(BackupProgress),
+    /// Return the life of a member, or why it cannot rejoin.
+    Life(NodeId),
+    /// Compare the applied slots with the log of a backup. Only an admin may ask.
+    CompareHistory(HistoryMark),
+    /// Forget the continuous backups that no longer report. Only an admin may ask.
+    ForgetBackups,
+    /// Return a command in which the node has failed. Only an admin may ask.
+    ReadFailure {
+        /// The command.
+        place: CommandPlace,
+        /// The bytes of its JSON that the caller has.
+        offset: usize,
+    },
 }
 
-/// [`Call`] is frozen, so a forced change has this bit in its base. No log reaches such a slot.
-const FORCED: u64 = 1 << 63;
-
-/// Likewise for a rejoin.
-const REJOIN: u64 = 1 << 62;
-
 impl Call {
-    /// The same membership change, which the leader proposes even if it stops the cluster. Only
-    /// nodes of [`FrameworkVersion::V3`](paxos_core::FrameworkVersion::V3) and later accept it.
-    #[must_use]
-    pub fn forced(mut self) -> Self {
-        if let Call::Reconfigure { base, .. } = &mut self {
-            base.0 |= FORCED;
-        }
-        self
-    }
-
-    /// Undoes [`Self::forced`].
-    #[must_use]
-    pub fn without_force(mut self) -> Self {
-        if let Call::Reconfigure { base, .. } = &mut self {
-            base.0 &= !FORCED;
-        }
-        self
-    }
-
-    /// Whether it is a [forced](Self::forced) membership change.
-    pub fn is_forced(&self) -> bool {
-        matches!(self, Call::Reconfigure { base, .. } if base.0 & FORCED != 0)
-    }
-
-    /// The call with which a node asks for its own next life.
-    pub(crate) fn rejoin(base: Slot, membership: Membership) -> Self {
-        Call::Reconfigure { base: Slot(base.0 | REJOIN), membership: Box::new(membership) }
-    }
-
-    /// Whether it comes from [`Client::rejoin`](crate::Client::rejoin). If so, removes that flag.
-    /// A rejoin cannot be forced.
-    pub fn take_rejoin(&mut self) -> bool {
-        match self {
-            Call::Reconfigure { base, .. } if base.0 & (REJOIN | FORCED) == REJOIN => {
-                base.0 &= !REJOIN;
-                true
-            }
-            _ => false,
-        }
-    }
-
     /// Whether only an admin may call it.
     pub fn needs_admin(&self) -> bool {
         matches!(
@@ -180,6 +158,32 @@ impl Call {
                 | Call::Transfer { .. }
                 | Call::TakeSnapshot
                 | Call::SnapshotChunk { .. }
+                | Call::ChangeLease(_)
+                | Call::ChangeKeyLimits(_)
+                | Call::ReadLog(_)
+                | Call::ReportBackup(_)
+                | Call::CompareHistory(_)
+                | Call::ForgetBackups
+                | Call::ReadFailure { .. }
+        )
+    }
+
+    /// Whether the called node answers it without its gateway. Such a call is never relayed, and
+    /// travels in a JSON frame.
+    #[inline]
+    pub fn bypasses_gateway(&self) -> bool {
+        matches!(
+            self,
+            Call::Details
+                | Call::ChangeLease(_)
+                | Call::Heartbeats(_)
+                | Call::ChangeKeyLimits(_)
+                | Call::ReadLog(_)
+                | Call::ReportBackup(_)
+                | Call::Life(_)
+                | Call::CompareHistory(_)
+                | Call::ForgetBackups
+                | Call::ReadFailure { .. }
         )
     }
 
@@ -222,7 +226,7 @@ impl Call {
     pub fn size(&self) -> usize {
         match self {
             Call::Operate(operation) => operation.size(),
-            Call::Reconfigure { membership, .. } => 64 * membership.members.len(),
+            Call::Reconfigure(request) => 64 * request.membership.members.len(),
             _ => self.payload_size() + 32,
         }
     }
@@ -246,6 +250,11 @@ pub struct ClientResponse {
 
 /// The id of messages that answer no request. The ids of requests begin at 1.
 pub const NOTIFICATION_ID: u64 = 0;
+
+/// A leader treats a ping with this id as a request to open a session. Other nodes answer the ping.
+/// So a client can send it with its hello to every node, before it knows the leader.
+/// That saves a round trip.
+pub(crate) const EARLY_OPEN_ID: u64 = u64::MAX;
 
 /// The result of a request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -318,6 +327,29 @@ pub enum Response {
         /// The address of each node.
         addresses: BTreeMap<NodeId, String>,
     },
+    /// The answer to [`Call::Details`].
+    Details(Box<NodeDetails>),
+    /// The change is passed to the proposer. It is lost if the leader fails.
+    Proposed,
+    /// The answer to [`Call::Heartbeats`].
+    Heartbeats(HeartbeatPage),
+    /// The answer to [`Call::ReadLog`]; `None` if the node does not have the slot.
+    Log(Option<LogPage>),
+    /// The answer to [`Call::ReportBackup`].
+    Noted,
+    /// The answer to [`Call::Life`].
+    Life {
+        /// The first slot of the newest membership.
+        from: Slot,
+        /// The life that is a member of it.
+        life: Life,
+    },
+    /// The answer to [`Call::CompareHistory`]; `None` if the node has fewer slots.
+    History(Option<Descent>),
+    /// The answer to [`Call::ForgetBackups`], with their numbers.
+    Forgotten(Vec<u64>),
+    /// The answer to [`Call::ReadFailure`]; `None` if the node has no such report.
+    Failure(Option<Box<FailurePage>>),
 }
 
 /// Why a request had no effect.

@@ -1,118 +1,22 @@
-//! The calls of clients that were added after [`FrameworkVersion::V1`].
-//!
-//! [`Call`](crate::protocol::Call) and its responses are frozen. These types grow instead. They are
-//! JSON with either codec, so an answer can gain a field with `#[serde(default)]` at any time.
-//! Only a [`LogPage`] uses the codec of the connection.
+//! What a node reports in [JSON frames](crate::wire::call_frames). These types can gain a field with
+//! `#[serde(default)]` at any time.
 
 use std::collections::BTreeMap;
 use std::fmt;
 use std::time::{Duration, SystemTime};
 
-use paxos_core::internal::{CommandPlace, Descent, HistoryMark};
+use paxos_core::internal::CommandPlace;
 use paxos_core::{
-    ElectionOptions, FrameworkVersion, KeyLimitsChange, KeyUsage, LeaseChange, Life, Measurements,
-    NodeId, Slot, Time, VersionEnvelope,
+    ElectionOptions, FrameworkVersion, KeyUsage, Life, Measurements, NodeId, Slot, Time,
 };
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::pki::validity::Validity;
-use crate::wire::backup::{BackupCondition, BackupProgress, LogPage, LogPageFrame, LogPageRequest};
-use crate::wire::codec::Codec;
+use crate::wire::backup::BackupCondition;
 use crate::wire::discovery::PeerDetails;
-use crate::wire::drops::{DroppedCommands, FailurePage};
+use crate::wire::drops::DroppedCommands;
 use crate::wire::finding::HealthFinding;
-use crate::wire::protocol::{NodeReport, Refused};
-
-/// A leader treats a ping with this id as a request to open a session. Other nodes answer the ping,
-/// as do all nodes of [`FrameworkVersion::V1`]. So a client can send it with its hello to every
-/// node, before it knows their versions and the leader. That saves a round trip.
-pub(crate) const EARLY_OPEN_ID: u64 = u64::MAX;
-
-/// A call that the called node answers itself.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
-pub enum ExtendedCall {
-    /// Return the [`NodeDetails`].
-    Details,
-    /// Propose a change of the lease. Only an admin may ask, and only the leader. The details show
-    /// when the change is applied.
-    ChangeLease(LeaseChange),
-    /// Return the [`HeartbeatPage`] that begins with this number.
-    Heartbeats(u64),
-    /// Propose a change of the limits on idempotency keys, with the rules of `ChangeLease`.
-    ChangeKeyLimits(KeyLimitsChange),
-    /// Return a [`LogPage`]. Only an admin may ask, and only over the network.
-    ReadLog(LogPageRequest),
-    /// Note the progress of a continuous backup. Only an admin may ask.
-    ReportBackup(BackupProgress),
-    /// Return the life of a member, or why it cannot rejoin.
-    Life(NodeId),
-    /// Compare the applied slots with the log of a backup. Only an admin may ask.
-    #[doc(hidden)]
-    CompareHistory(HistoryMark),
-    /// Forget the continuous backups that no longer report. Only an admin may ask.
-    ForgetBackups,
-    /// Return a command in which the node has failed. Only an admin may ask, over the network.
-    #[doc(hidden)]
-    ReadFailure {
-        /// The command.
-        place: CommandPlace,
-        /// The bytes of its JSON that the caller has.
-        offset: usize,
-    },
-}
-
-impl ExtendedCall {
-    /// The first version that has this call.
-    pub fn since(&self) -> FrameworkVersion {
-        match self {
-            ExtendedCall::Details
-            | ExtendedCall::ChangeLease(_)
-            | ExtendedCall::Heartbeats(_)
-            | ExtendedCall::ChangeKeyLimits(_) => FrameworkVersion::V2,
-            ExtendedCall::ReadLog(_) | ExtendedCall::ReportBackup(_) => FrameworkVersion::V3,
-            ExtendedCall::Life(_) => FrameworkVersion::V3,
-            ExtendedCall::CompareHistory(_)
-            | ExtendedCall::ForgetBackups
-            | ExtendedCall::ReadFailure { .. } => FrameworkVersion::V4,
-        }
-    }
-}
-
-/// The result of an [`ExtendedCall`].
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
-#[allow(clippy::large_enum_variant, reason = "a box would change a released variant")]
-pub enum ExtendedResponse {
-    /// The call had no effect.
-    Refused(Refused),
-    /// The answer to [`ExtendedCall::Details`].
-    Details(NodeDetails),
-    /// The change is passed to the proposer. It is lost if the leader fails.
-    Proposed,
-    /// The answer to [`ExtendedCall::Heartbeats`].
-    Heartbeats(HeartbeatPage),
-    /// The answer to [`ExtendedCall::ReadLog`]; `None` if the node does not have the slot.
-    Log(Option<LogPage>),
-    /// The answer to [`ExtendedCall::ReportBackup`].
-    Noted,
-    /// The answer to [`ExtendedCall::Life`].
-    Life {
-        /// The first slot of the newest membership.
-        from: Slot,
-        /// The life that is a member of it.
-        life: Life,
-    },
-    /// The answer to [`ExtendedCall::CompareHistory`]; `None` if the node has fewer slots.
-    #[doc(hidden)]
-    History(Option<Descent>),
-    /// The answer to [`ExtendedCall::ForgetBackups`], with their numbers.
-    Forgotten(Vec<u64>),
-    /// The answer to [`ExtendedCall::ReadFailure`]; `None` if the node has no such report.
-    #[doc(hidden)]
-    Failure(Option<FailurePage>),
-}
+use crate::wire::protocol::reports::NodeReport;
 
 /// Heartbeats that a node has received from its peers. A node records them only while a client asks
 /// for them at least every 10 s, and keeps the last 4,096.
@@ -332,55 +236,5 @@ impl fmt::Display for Versions {
             "program {}, protocol {protocol}, data format {data_format}, service version {service}",
             program.escape_debug()
         )
-    }
-}
-
-/// An extended call or its response on a connection. A node that does not know the call can still
-/// read the id, and answer.
-#[derive(Serialize, Deserialize)]
-pub(crate) struct ExtendedFrame {
-    pub(crate) id: u64,
-    json: String,
-}
-
-impl ExtendedFrame {
-    pub(crate) fn wrap(id: u64, content: &impl Serialize) -> VersionEnvelope<Self> {
-        let json = serde_json::to_string(content).expect("plain data always encodes");
-        VersionEnvelope::new(FrameworkVersion::V2, ExtendedFrame { id, json })
-    }
-
-    /// `None` if this program does not know the content.
-    pub(crate) fn content<T: DeserializeOwned>(&self) -> Option<T> {
-        serde_json::from_str(&self.json).ok()
-    }
-
-    /// The id and the content of a response; `None` if the bytes are no extended response.
-    pub(crate) fn response(codec: Codec, bytes: &[u8]) -> Option<(u64, Option<ExtendedResponse>)> {
-        if let Ok(VersionEnvelope { body: LogPageFrame { id, page }, .. }) = codec.decode(bytes) {
-            return Some((id, Some(ExtendedResponse::Log(Some(page)))));
-        }
-        let frame = codec.decode::<VersionEnvelope<Self>>(bytes).ok()?.body;
-        Some((frame.id, frame.content()))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    proptest::proptest! {
-        #[test]
-        fn pages_and_other_responses_are_never_confused(id: u64, end: u64, text: String) {
-            let page = LogPage { bytes: text.clone().into(), end: Slot(end) };
-            let of_page = ExtendedResponse::Log(Some(page.clone()));
-            let frame = VersionEnvelope::new(FrameworkVersion::V3, LogPageFrame { id, page });
-            let other = ExtendedResponse::Refused(Refused::NotAllowed { identity: text });
-            for codec in [Codec::Binary, Codec::Json] {
-                let sent = [codec.encode(&frame), codec.encode(&ExtendedFrame::wrap(id, &other))];
-                let received = sent.map(|bytes| ExtendedFrame::response(codec, &bytes));
-                let expected = [&of_page, &other].map(|value| Some((id, Some(value.clone()))));
-                assert_eq!(received, expected);
-            }
-        }
     }
 }

@@ -1,14 +1,17 @@
 //! The messages that nodes and clients exchange in addition to those of the consensus protocol.
-//! Their encodings are frozen. A new call is an [`ExtendedCall`](crate::ExtendedCall).
+//! Their encodings are frozen. A new call goes to the end of [`Call`], and travels in a JSON frame.
 
+mod change;
 pub(crate) mod client;
+pub(crate) mod details;
 mod peer;
-mod reports;
+pub(crate) mod reports;
 mod substitutes;
 mod unavailable;
 
 use paxos_core::FrameworkVersion;
 
+pub use self::change::MembershipRequest;
 pub use self::client::{
     Call, ClientHello, ClientRequest, ClientResponse, ClientWelcome, NOTIFICATION_ID, Refused,
     Response,

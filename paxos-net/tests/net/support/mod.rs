@@ -194,6 +194,7 @@ impl Stub {
                     replica.apply(slot, &batch_of(slot.0, identity, operation)).unwrap();
                 Response::Done(applied.outcomes.remove(0))
             }
+            _ => Response::Refused(Refused::Unsupported),
         }
     }
 }

@@ -32,10 +32,11 @@ use paxos_core::{
 use paxos_net::Codec;
 use paxos_net::frame::{CLIENT_FRAME_MAX, FrameDecoder, PEER_FRAME_MAX};
 use paxos_net::protocol::{
-    ClientHello, ClientRequest, ClientResponse, ClientWelcome, Hello, HelloAnswer, Relay,
+    Call, ClientHello, ClientRequest, ClientResponse, ClientWelcome, Hello, HelloAnswer, Relay,
+    Response,
 };
 use paxos_net::wire::{BackupProgress, LogPage, LogPageRequest};
-use paxos_net::{Authority, ClientConfig, Credentials, ExtendedCall, ExtendedResponse, Identity};
+use paxos_net::{Authority, ClientConfig, Credentials, Identity};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -126,8 +127,8 @@ pub fn client_frames(input: &[u8]) -> bool {
     read_frames::<ClientRequest>(input, CLIENT_FRAME_MAX)
         | read_frames::<ClientResponse>(input, CLIENT_FRAME_MAX)
         | read_frames::<(LogPageRequest, LogPage, BackupProgress)>(input, CLIENT_FRAME_MAX)
-        | Codec::Json.decode::<ExtendedCall>(input).is_ok()
-        | Codec::Json.decode::<ExtendedResponse>(input).is_ok()
+        | Codec::Json.decode::<Call>(input).is_ok()
+        | Codec::Json.decode::<Response>(input).is_ok()
 }
 
 /// Frames between nodes.

@@ -24,10 +24,10 @@ use paxos_net::frame::{self, PEER_FRAME_MAX};
 use paxos_net::internal::FailurePage;
 use paxos_net::protocol::{
     Call, ClientHello, ClientRequest, ClientResponse, ClientWelcome, Forwarded, Hello, HelloAnswer,
-    Relay, Response, VERSION,
+    MembershipRequest, Relay, Response, VERSION,
 };
 use paxos_net::wire::{BackupProgress, LogPage, LogPageRequest};
-use paxos_net::{Codec, ExtendedCall, ExtendedResponse, FailedCommand};
+use paxos_net::{Codec, FailedCommand};
 use serde::Serialize;
 
 use super::{CLUSTER, NODE, SEGMENT, SNAPSHOT, apply, membership, new_log, open_log};
@@ -180,8 +180,8 @@ fn failure_calls() -> Vec<Vec<u8>> {
     report.command = Some(r#"{"Incr":{"name":"é","by":2}}"#.to_owned());
     report.cause = Some("attempt to divide by zero".to_owned());
     vec![
-        Codec::Json.encode(&ExtendedCall::ReadFailure { place: DROPPED, offset: 9 }),
-        Codec::Json.encode(&ExtendedResponse::Failure(Some(FailurePage::new(report, 9)))),
+        Codec::Json.encode(&Call::ReadFailure { place: DROPPED, offset: 9 }),
+        Codec::Json.encode(&Response::Failure(Some(Box::new(FailurePage::new(report, 9))))),
     ]
 }
 
@@ -196,7 +196,7 @@ fn client_frames() -> Vec<Vec<u8>> {
         frames(&(LogPageRequest::default(), page, BackupProgress::default())),
         request(Call::Operate(run)),
         request(Call::Query { query, level: ReadLevel::Linearizable, next: Slot(0) }),
-        request(Call::Reconfigure { base: Slot(1), membership }),
+        request(Call::Reconfigure(Box::new(MembershipRequest::checked(Slot(1), *membership)))),
         request(Call::SnapshotChunk { end: None, offset: 9 }),
         response(Response::Done(Outcome::Replied(Bytes::from_static(b"reply")))),
     ]

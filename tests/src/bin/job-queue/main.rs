@@ -111,22 +111,18 @@ impl StateMachine for CorrectedQueue {
     fn query(&self, (): ()) {}
 }
 
-impl Action {
-    fn run(self, output: &Output) -> anyhow::Result<Exit> {
-        let Action::Run { command, common } = self;
+fn main() -> ExitCode {
+    let run = |Action::Run { command, common }, output: &Output| {
         common.with_client(async |client| {
             let reply = client.execute_as::<Queue>(&command).await?;
             output.result(reply, &json!({ "reply": reply }))?;
             Ok(Exit::Done)
         })
-    }
-}
-
-fn main() -> ExitCode {
+    };
     let mut words: Vec<_> = env::args_os().collect();
     if words.extract_if(.., |word| word == "--corrected").count() > 0 {
-        paxos_app::program::<CorrectedQueue>().run_from(words, Action::run)
+        paxos_app::program::<CorrectedQueue>().run_words(words, run)
     } else {
-        paxos_app::program::<Queue>().run_with(Action::run)
+        paxos_app::program::<Queue>().run_with(run)
     }
 }

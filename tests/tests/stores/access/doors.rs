@@ -14,8 +14,7 @@ use paxos_core::{
     ReadLevel, Slot, TopicFilter,
 };
 use paxos_kv::KvStore;
-use paxos_net::protocol::{Call, ClientRequest, Refused, Response, VERSION};
-use paxos_net::{ExtendedCall, ExtendedResponse};
+use paxos_net::protocol::{Call, ClientRequest, MembershipRequest, Refused, Response, VERSION};
 use paxos_sqlite::SqlStore;
 use serde::de::DeserializeOwned;
 
@@ -101,7 +100,8 @@ pub const PATHS: [(&str, &str, Option<&str>, OpenTo); 16] = [
 ];
 
 /// No call of an admin changes the cluster.
-fn calls(membership: Box<Membership>) -> [(Call, OpenTo); 12] {
+fn calls(membership: Membership) -> [(Call, OpenTo); 22] {
+    let log = serde_json::from_str(r#"{"next": 1, "epochs": []}"#).unwrap();
     let command = Encoding::SelfDescribing.encode(&Command::Post).unwrap().into();
     let query = Encoding::SelfDescribing.encode(&()).unwrap().into();
     let (key, level) = (IdempotencyKey::new("key", b""), ReadLevel::Linearizable);
@@ -117,23 +117,20 @@ fn calls(membership: Box<Membership>) -> [(Call, OpenTo); 12] {
         (Call::TakeSnapshot, Admins),
         (Call::SnapshotChunk { end: None, offset: 0 }, Admins),
         (Call::Transfer { from: NodeId(WITNESS), to: None }, Admins),
-        (Call::Reconfigure { base: Slot(1 << 40), membership }, Admins),
-    ]
-}
-
-fn extended_calls() -> [(ExtendedCall, OpenTo); 10] {
-    let log = serde_json::from_str(r#"{"next": 1, "epochs": []}"#).unwrap();
-    [
-        (ExtendedCall::CompareHistory(log), Admins),
-        (ExtendedCall::ForgetBackups, Admins),
-        (ExtendedCall::Details, Operators),
-        (ExtendedCall::Heartbeats(0), Operators),
-        (ExtendedCall::Life(NodeId(1)), Operators),
-        (ExtendedCall::ChangeLease(LeaseChange::Follow), Admins),
-        (ExtendedCall::ChangeKeyLimits(Default::default()), Admins),
-        (ExtendedCall::ReadLog(Default::default()), Admins),
-        (ExtendedCall::ReadFailure { place: CommandPlace::first_in(Slot(1)), offset: 0 }, Admins),
-        (ExtendedCall::ReportBackup(Default::default()), Admins),
+        (
+            Call::Reconfigure(Box::new(MembershipRequest::checked(Slot(1 << 40), membership))),
+            Admins,
+        ),
+        (Call::CompareHistory(log), Admins),
+        (Call::ForgetBackups, Admins),
+        (Call::Details, Operators),
+        (Call::Heartbeats(0), Operators),
+        (Call::Life(NodeId(1)), Operators),
+        (Call::ChangeLease(LeaseChange::Follow), Admins),
+        (Call::ChangeKeyLimits(Default::default()), Admins),
+        (Call::ReadLog(Default::default()), Admins),
+        (Call::ReadFailure { place: CommandPlace::first_in(Slot(1)), offset: 0 }, Admins),
+        (Call::ReportBackup(Default::default()), Admins),
     ]
 }
 
@@ -180,16 +177,14 @@ async fn the_rule_guards_a_reader_that_does_not_apply_it() {
 async fn each_path_and_each_call_admits_only_its_callers() {
     let nodes = Nodes::start::<Club>(identity).await;
     let members = settled(async || nodes.local(1, "app").members().await).await.unwrap();
-    let calls = calls(members.membership.into());
+    let calls = calls(members.membership);
     assert_has_all_variants(&calls);
-    assert_has_all_variants(&extended_calls());
     let request =
         |(call, _): &(Call, _)| ClientRequest { id: 1, timeout_ms: 5000, call: call.clone() };
     let requests = calls.each_ref().map(request);
     assert!(!nodes.answers(None, &requests).await, "without a certificate");
     for (way, identity) in CALLERS {
         let Quic(folder) = way else { continue };
-        // An extended call needs a connection too, so this refusal covers all calls.
         let is_served = Operators.admits(identity, false);
         assert_eq!(nodes.answers(Some(folder), &requests).await, is_served, "{folder}");
         if !is_served {
@@ -199,13 +194,6 @@ async fn each_path_and_each_call_admits_only_its_callers() {
             for (call, open_to) in &calls {
                 let admits = until(async || is_admitted(&nodes, node, folder, call).await).await;
                 assert_eq!(admits, open_to.admits(identity, false), "{identity}: {call:?}");
-            }
-            let mut client = nodes.raw(node, folder, VERSION).await;
-            for (call, open_to) in extended_calls() {
-                let answer = client.call_extended(&call).await;
-                let denies =
-                    matches!(answer, ExtendedResponse::Refused(Refused::NotAllowed { .. }));
-                assert_eq!(!denies, open_to.admits(identity, false), "{identity}: {call:?}");
             }
         }
     }

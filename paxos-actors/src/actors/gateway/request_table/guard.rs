@@ -184,10 +184,10 @@ impl RequestTable {
     }
 
     fn change_of(&self, pending: &Pending) -> Option<Reconfigure> {
-        let Call::Reconfigure { base, membership } = &pending.call else { return None };
+        let Call::Reconfigure(request) = &pending.call else { return None };
         Some(Reconfigure {
-            base: *base,
-            membership: (**membership).clone(),
+            base: request.base,
+            membership: request.membership.clone(),
             origin: Origin { node: self.me, incarnation: self.incarnation, number: 0 },
             by: pending.identity.to_string(),
         })

@@ -158,12 +158,12 @@ impl ProposalBuilder {
             });
             return (!pending.is_empty()).then(|| (encode(origin, &pending), pending));
         }
-        if let call @ Call::Reconfigure { .. } = &waiting.front()?.call
-            && let Call::Reconfigure { base, membership } = call.clone().without_force()
-        {
+        if let Call::Reconfigure(request) = &waiting.front()?.call {
+            let base = request.base;
+            let membership = request.membership.clone();
             let first = waiting.pop_front()?;
             let by = first.identity.to_string();
-            let change = Reconfigure { base, membership: *membership, origin, by };
+            let change = Reconfigure { base, membership, origin, by };
             return Some((Proposal::Reconfigure(Box::new(change)), vec![Some(first)]));
         }
         let mut pending = Vec::new();
