@@ -114,7 +114,7 @@ pub use {
     wire::codec::{self, Codec, Protocol},
     wire::{
         CatchUpProgress, CatchUpStep, CommandRate, FailedCommand, HealthFinding, HeartbeatPage,
-        NetworkDetails, NodeDetails, ReceivedHeartbeat, Severity, Symptom, Versions, frame,
+        NetworkDetails, NodeStatus, ReceivedHeartbeat, Severity, Symptom, Versions, frame,
         protocol,
     },
 };

@@ -23,7 +23,7 @@ use paxos_net::internal::FailurePage;
 use paxos_net::protocol::{
     Call, ClientRequest, ClientResponse, Hello, PeerRefusal, Refused, Relay, Response,
 };
-use paxos_net::{Caller, NetworkDetails, NodeDetails, Service, is_admin};
+use paxos_net::{Caller, NetworkDetails, NodeStatus, Service, is_admin};
 use tokio::sync::oneshot;
 
 use self::vote_limit::VoteLimit;
@@ -251,7 +251,7 @@ impl Ingress {
         });
     }
 
-    fn details(&self, caller: &Caller, peers: &Peers) -> NodeDetails {
+    fn details(&self, caller: &Caller, peers: &Peers) -> NodeStatus {
         let status = self.router.upkeep.status().clone();
         let mut network = self.settings.clone();
         network.links = status.links;
@@ -267,14 +267,14 @@ impl Ingress {
         details.holds_upgrade = status.holds_upgrade || self.holds_service(peers);
         details.refused_by = peers.links.refusals();
         details.refuses = self.arrivals.lock().refusals.clone();
-        details.life = Some(Life::of(self.router.incarnation));
+        details.life = Life::of(self.router.incarnation);
         details.lives = peers.lives();
-        details.pace = Some(self.router.slot_time() + network.election.heartbeat_interval);
-        details.network = Some(Box::new(network));
+        details.pace = self.router.slot_time() + network.election.heartbeat_interval;
+        details.network = network;
         details.commands = self.router.gauges.command_rate();
         details.keys = status.keys.map(Box::new);
         let now = self.router.clock.now();
-        details.uptime = Some(now.since(self.started));
+        details.uptime = now.since(self.started);
         details.since_hold = self.router.upkeep.held_at().map(|held_at| now.since(held_at));
         health::restrict_to(&caller.identity, &mut details);
         details

@@ -58,7 +58,7 @@ struct DropSchema {
 }
 
 #[derive(ToSchema)]
-#[schema(as = NodeStatus)]
+#[schema(as = NodeView)]
 struct NodeSchema {
     node: u64,
     addr: String,

@@ -5,8 +5,7 @@ use std::time::Duration;
 use paxos_core::RoleKind;
 use paxos_net::client::LocalNode;
 use paxos_net::pki::Validity;
-use paxos_net::protocol::NodeReport;
-use paxos_net::{HealthFinding, NodeDetails, Symptom};
+use paxos_net::{HealthFinding, NodeStatus, Symptom};
 use prometheus::core::Collector;
 use prometheus::{Histogram, HistogramOpts, IntCounterVec};
 use tokio::time::Instant;
@@ -53,10 +52,10 @@ impl Metrics {
     }
 
     /// All figures as text.
-    pub(super) fn render(&self, report: &NodeReport, details: &NodeDetails) -> String {
+    pub(super) fn render(&self, report: &NodeStatus) -> String {
         let mut page = MetricPage::default();
-        describe_findings(&mut page, &HealthFinding::of_node(report, details));
-        describe_drops(&mut page, details);
+        describe_findings(&mut page, &HealthFinding::of_node(report));
+        describe_drops(&mut page, report);
         if let Some(call) = self.router.upkeep.stuck_call() {
             describe_stuck_call(&mut page, &call);
         }
@@ -72,7 +71,7 @@ impl Metrics {
     }
 
     /// The leader, the quorum, and the failure detector.
-    fn describe_cluster(&self, page: &mut MetricPage, report: &NodeReport) {
+    fn describe_cluster(&self, page: &mut MetricPage, report: &NodeStatus) {
         let status = &report.status;
         let leader = status.leader.map_or(0, |ballot| ballot.node.0);
         page.gauge("paxos_leader", leader as f64);
@@ -97,7 +96,7 @@ impl Metrics {
     }
 
     /// The log, its queues, the state and the sessions.
-    fn describe_log(&self, page: &mut MetricPage, report: &NodeReport) {
+    fn describe_log(&self, page: &mut MetricPage, report: &NodeStatus) {
         let status = &report.status;
         let gauges = &self.router.gauges;
         let backpressure = &self.router.backpressure;
@@ -144,7 +143,7 @@ impl Metrics {
     }
 
     /// The links to other nodes, and everything that was refused or dropped.
-    fn describe_network(&self, page: &mut MetricPage, report: &NodeReport) {
+    fn describe_network(&self, page: &mut MetricPage, report: &NodeStatus) {
         for (peer, link) in &report.links {
             let peer = peer.0.to_string();
             page.labelled_gauge("paxos_link_up", "peer", &peer, f64::from(link.up));
@@ -178,7 +177,7 @@ fn describe_findings(page: &mut MetricPage, findings: &[HealthFinding]) {
 }
 
 /// The count is replicated, so it outlives the restarts that precede each drop.
-fn describe_drops(page: &mut MetricPage, details: &NodeDetails) {
+fn describe_drops(page: &mut MetricPage, details: &NodeStatus) {
     let waits = details.findings.iter().any(|finding| finding.symptom == Symptom::AwaitsVerdict);
     page.gauge("paxos_awaits_verdict", f64::from(waits));
     page.counter("paxos_dropped_commands_total", details.drops.count);

@@ -10,8 +10,7 @@ mod metrics;
 use std::time::Duration;
 
 use paxos_net::client::LocalNode;
-use paxos_net::protocol::NodeReport;
-use paxos_net::{Client, HealthFinding, NodeDetails, Severity, Symptom};
+use paxos_net::{Client, HealthFinding, NodeStatus, Severity, Symptom};
 use tokio::time::timeout;
 
 #[cfg(feature = "metrics")]
@@ -44,8 +43,8 @@ impl NodeMonitor {
     /// Fails if the node does not answer, or has a finding of at least this severity. The text is
     /// fit for any caller.
     pub(crate) async fn probe(&self, severity: Severity) -> Result<(), HealthFinding> {
-        let (report, details) = self.ask("").await?;
-        let mut findings = HealthFinding::of_node(&report, &details);
+        let status = self.ask("").await?;
+        let mut findings = HealthFinding::of_node(&status);
         findings.retain(|finding| finding.severity >= severity);
         // No other remedy lets such a node serve.
         let stuck = findings.iter().position(HealthFinding::is_stuck_service);
@@ -55,8 +54,8 @@ impl NodeMonitor {
     /// The figures that this identity may read, in the text format of Prometheus.
     #[cfg(feature = "metrics")]
     pub(crate) async fn metrics_for(&self, identity: &str) -> Result<String, HealthFinding> {
-        let (report, details) = self.ask(identity).await?;
-        Ok(self.metrics.render(&report, &details))
+        let status = self.ask(identity).await?;
+        Ok(self.metrics.render(&status))
     }
 
     /// Counts an answer of the HTTP server.
@@ -66,13 +65,13 @@ impl NodeMonitor {
     }
 
     /// What this identity may know about the node.
-    async fn ask(&self, identity: &str) -> Result<(NodeReport, NodeDetails), HealthFinding> {
+    async fn ask(&self, identity: &str) -> Result<NodeStatus, HealthFinding> {
         let me = self.router.me;
         let Ok(Ok(report)) = timeout(HEALTH_TIMEOUT, self.client.status(me)).await else {
             return Err(HealthFinding::new(Symptom::Down, Some(me), "the node does not answer"));
         };
         let mut details = health::details(&self.router, report.service_version);
         health::restrict_to(identity, &mut details);
-        Ok((report, details))
+        Ok(details.with_frozen_part(report))
     }
 }

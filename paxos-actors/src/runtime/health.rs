@@ -5,7 +5,7 @@ use std::time::Duration;
 use paxos_core::Life;
 use paxos_core::internal::{CommandPlace, DateError, SlotWait, drop_status};
 use paxos_net::wire::DroppedCommand;
-use paxos_net::{HealthFinding, NodeDetails, Symptom, Versions, is_admin};
+use paxos_net::{HealthFinding, NodeStatus, Symptom, Versions, is_admin};
 
 use crate::log::DiskSpace;
 use crate::runtime::lag::Lag;
@@ -28,8 +28,9 @@ const SYNC_HUNG_AFTER: Duration = Duration::from_secs(30);
 const LONG_CALL_AFTER: Duration = Duration::from_secs(2);
 
 /// The details with the fields that [`HealthFinding::of_node`] reads.
-pub(crate) fn details(router: &Router, service_version: u32) -> NodeDetails {
-    let mut details = NodeDetails::new(Versions::of_this_program(service_version));
+pub(crate) fn details(router: &Router, service_version: u32) -> NodeStatus {
+    let versions = Versions::of_this_program(service_version);
+    let mut details = NodeStatus { versions, ..NodeStatus::default() };
     details.alarms = router.alarms();
     details.elects_after = router.elects_after();
     details.backups = router.backups.conditions(router.clock.now());
@@ -66,7 +67,7 @@ pub(crate) fn details(router: &Router, service_version: u32) -> NodeDetails {
 }
 
 /// Removes the names and the data of other callers, unless this identity is an admin.
-pub(crate) fn restrict_to(identity: &str, details: &mut NodeDetails) {
+pub(crate) fn restrict_to(identity: &str, details: &mut NodeStatus) {
     if is_admin(identity) {
         return;
     }

@@ -13,10 +13,8 @@ use super::error::ClientError;
 use super::health::{AnswersByNode, ClusterHealth, NodeAnswers, newest_members};
 use super::wire::Wire;
 use super::{Client, rejected, unexpected};
-use crate::wire::protocol::details::{HeartbeatPage, NodeDetails};
-use crate::wire::protocol::{
-    Call, ChangeRecord, MembersReport, MembershipRequest, NodeReport, Response,
-};
+use crate::wire::protocol::status::{HeartbeatPage, NodeStatus};
+use crate::wire::protocol::{Call, ChangeRecord, MembersReport, MembershipRequest, Response};
 
 /// [`Client::members`] waits at least this long for further answers after the first one.
 const FURTHER_ANSWERS: Duration = Duration::from_millis(300);
@@ -213,13 +211,8 @@ impl Client {
     ///
     /// # Errors
     /// See [`ClientError`].
-    pub async fn status(&self, node: NodeId) -> Result<NodeReport, ClientError> {
-        self.ask_node(node, Call::Status, self.deadline()).await.and_then(node_report)
-    }
-
-    /// The status of all nodes. Each node has at most 2 s to answer.
-    pub async fn statuses(&self) -> BTreeMap<NodeId, Result<NodeReport, ClientError>> {
-        self.ask_all_nodes(&Call::Status, node_report).await
+    pub async fn status(&self, node: NodeId) -> Result<NodeStatus, ClientError> {
+        self.status_of(node, self.deadline()).await
     }
 
     /// The findings about the cluster, and the failures that it survives. This also asks members
@@ -250,13 +243,13 @@ impl Client {
         self.ask_all_nodes(&Call::Changes, changes).await
     }
 
-    /// The versions of all nodes, and which peers refuse them. Each node has at most 2 s to answer.
-    pub async fn details(&self) -> BTreeMap<NodeId, Result<NodeDetails, ClientError>> {
+    /// The status of all nodes. Each node has at most 2 s to answer.
+    pub async fn statuses(&self) -> BTreeMap<NodeId, Result<NodeStatus, ClientError>> {
         let deadline = Instant::now() + self.timeout.min(ALL_NODES_TIMEOUT);
         let mut calls = JoinSet::new();
         for node in self.inner.nodes.addresses().into_keys() {
             let client = self.clone();
-            calls.spawn(async move { (node, client.details_of(node, deadline).await) });
+            calls.spawn(async move { (node, client.status_of(node, deadline).await) });
         }
         calls.join_all().await.into_iter().collect()
     }
@@ -284,11 +277,14 @@ impl Client {
         Box::pin(async move {
             let wire = self.dial(node, deadline).await?;
             let deadline = self.answer_deadline(&wire, deadline);
-            let (report, round_trip, _) = tokio::join!(
+            let (report, round_trip, details) = tokio::join!(
                 members_over(&wire, deadline),
                 longest_round_trip_over(&wire, deadline),
-                self.details_with_pace(&wire, deadline)
+                details_over(&wire, deadline)
             );
+            if let Ok(details) = details {
+                self.inner.nodes.dialer().delays.record_pace(node, details.pace);
+            }
             Ok((report?, round_trip.unwrap_or_default()))
         })
     }
@@ -307,28 +303,17 @@ impl Client {
         Box::pin(async move { calls.join_all().await.into_iter().collect() })
     }
 
-    fn details_of(
+    fn status_of(
         &self,
         node: NodeId,
         deadline: Instant,
-    ) -> Boxed<'_, Result<NodeDetails, ClientError>> {
+    ) -> Boxed<'_, Result<NodeStatus, ClientError>> {
         Box::pin(async move {
             let wire = self.dial(node, deadline).await?;
-            self.details_with_pace(&wire, self.answer_deadline(&wire, deadline)).await
+            let status = status_over(&wire, self.answer_deadline(&wire, deadline)).await?;
+            self.inner.nodes.dialer().delays.record_pace(node, status.pace);
+            Ok(status)
         })
-    }
-
-    /// Asks a node for its details, and remembers its pace for the adaptive timeout.
-    async fn details_with_pace(
-        &self,
-        wire: &Wire,
-        deadline: Instant,
-    ) -> Result<NodeDetails, ClientError> {
-        let details = details_over(wire, deadline).await?;
-        if let Some(pace) = details.pace {
-            self.inner.nodes.dialer().delays.record_pace(wire.welcome().node, pace);
-        }
-        Ok(details)
     }
 }
 
@@ -336,18 +321,22 @@ pub(super) async fn answers_over(
     wire: &Wire,
     deadline: Instant,
 ) -> Result<NodeAnswers, ClientError> {
-    let (status, details, members) = tokio::join!(
-        ask_over(wire, Call::Status, deadline),
-        details_over(wire, deadline),
-        members_over(wire, deadline)
-    );
-    Ok(NodeAnswers { report: node_report(status?)?, details: details?, members: members? })
+    let (status, members) = tokio::join!(status_over(wire, deadline), members_over(wire, deadline));
+    Ok(NodeAnswers { report: status?, members: members? })
 }
 
+async fn status_over(wire: &Wire, deadline: Instant) -> Result<NodeStatus, ClientError> {
+    let (frozen, details) =
+        tokio::join!(ask_over(wire, Call::Status, deadline), details_over(wire, deadline));
+    let frozen = frozen_part(frozen?)?;
+    Ok(details?.with_frozen_part(frozen))
+}
+
+/// The status without its frozen part. A node answers this even if its gateway is overloaded.
 pub(super) async fn details_over(
     wire: &Wire,
     deadline: Instant,
-) -> Result<NodeDetails, ClientError> {
+) -> Result<NodeStatus, ClientError> {
     match ask_over(wire, Call::Details, deadline).await? {
         Response::Details(details) => Ok(*details),
         _ => Err(unexpected()),
@@ -367,12 +356,12 @@ pub(super) async fn members_over(
 /// The longest round trip between a node and this client or one of its peers.
 async fn longest_round_trip_over(wire: &Wire, deadline: Instant) -> Result<Duration, ClientError> {
     let began = Instant::now();
-    let report = node_report(ask_over(wire, Call::Status, deadline).await?)?;
+    let report = frozen_part(ask_over(wire, Call::Status, deadline).await?)?;
     let peers = report.links.values().filter_map(|link| link.rtt_us).map(Duration::from_micros);
     Ok(peers.fold(began.elapsed(), Duration::max).min(LinkMeasurement::TIMEOUT_MAX))
 }
 
-fn node_report(response: Response) -> Result<NodeReport, ClientError> {
+fn frozen_part(response: Response) -> Result<NodeStatus, ClientError> {
     match response {
         Response::Status(report) => Ok(*report),
         _ => Err(unexpected()),

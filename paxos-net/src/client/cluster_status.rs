@@ -7,10 +7,11 @@ use paxos_core::{Ballot, ElectionPhase, MemberRole, NodeId, RoleKind, Slot};
 use serde::Serialize;
 
 use super::error::ClientError;
-use crate::wire::protocol::{ChangeRecord, LinkReport, NodeReport, Unavailable};
+use crate::wire::protocol::status::NodeStatus;
+use crate::wire::protocol::{ChangeRecord, LinkReport, Unavailable};
 
 /// The status report of a node, or the reason why there is none.
-type Report = Result<NodeReport, ClientError>;
+type Report = Result<NodeStatus, ClientError>;
 
 /// The state of the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
@@ -18,7 +19,7 @@ pub struct ClusterStatus {
     /// The leader: the node with the highest ballot in any report, if this node answered itself.
     pub leader: Option<u64>,
     /// All nodes, in order of their numbers.
-    pub nodes: Vec<NodeStatus>,
+    pub nodes: Vec<NodeView>,
 }
 
 /// The state of a cluster at one moment.
@@ -33,9 +34,9 @@ pub struct Observation {
     pub changes: Vec<ObservedChange>,
 }
 
-/// The state of one node.
+/// One node as tables and JSON show it, also if it has not answered.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
-pub struct NodeStatus {
+pub struct NodeView {
     /// Its number.
     pub node: u64,
     /// Its address.
@@ -104,7 +105,7 @@ pub struct ObservedChange {
     pub ready_ms: Option<u64>,
 }
 
-/// A state that [`NodeStatus::state`] shows instead of the role.
+/// A state that [`NodeView::state`] shows instead of the role.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum NodeState {
     Leads,
@@ -122,14 +123,14 @@ impl ClusterStatus {
         let leader = leader(reports).map(|node| node.0);
         let nodes = addresses.iter().map(|(node, address)| {
             let status = match reports.get(node) {
-                Some(Ok(report)) => NodeStatus::of(report, leader),
+                Some(Ok(report)) => NodeView::of(report, leader),
                 other => {
                     let error = other.and_then(|report| report.as_ref().err());
                     let why = error.map(ClientError::reason);
-                    NodeStatus { state: NodeState::Down.name(), why, ..NodeStatus::default() }
+                    NodeView { state: NodeState::Down.name(), why, ..NodeView::default() }
                 }
             };
-            NodeStatus { node: node.0, addr: address.clone(), ..status }
+            NodeView { node: node.0, addr: address.clone(), ..status }
         });
         let nodes = nodes.collect();
         ClusterStatus { leader, nodes }
@@ -138,13 +139,13 @@ impl ClusterStatus {
     /// Whether every node answered, and all nodes that store the state have applied the same slots.
     pub fn is_level(&self) -> bool {
         let applied = self.nodes.iter().find_map(|node| node.applied);
-        let level = |node: &NodeStatus| node.applied == applied && node.chosen == applied;
+        let level = |node: &NodeView| node.applied == applied && node.chosen == applied;
         applied.is_some()
             && self.nodes.iter().all(|node| node.up && (node.applied.is_none() || level(node)))
     }
 }
 
-impl NodeStatus {
+impl NodeView {
     /// Whether it has answered, has not stopped at a fork, and is no former life.
     pub fn is_running(&self) -> bool {
         self.up && self.parsed_state() != Some(NodeState::Stopped)
@@ -155,7 +156,7 @@ impl NodeStatus {
         NodeState::ALL.into_iter().find(|state| state.name() == self.state)
     }
 
-    fn of(report: &NodeReport, leader: Option<u64>) -> Self {
+    fn of(report: &NodeStatus, leader: Option<u64>) -> Self {
         let status = &report.status;
         let role = role(report);
         let reach = Unavailable::of(&report.status);
@@ -165,7 +166,7 @@ impl NodeStatus {
             _ => role,
         };
         let before = |next: Slot| stores_state(report).then_some(next.0.saturating_sub(1));
-        NodeStatus {
+        NodeView {
             node: report.node.0,
             addr: report.address.clone(),
             role: Some(role),
@@ -220,11 +221,11 @@ impl NodeState {
     }
 }
 
-fn stores_state(report: &NodeReport) -> bool {
+fn stores_state(report: &NodeStatus) -> bool {
     report.hosts.contains(&RoleKind::Learner)
 }
 
-fn role(report: &NodeReport) -> &'static str {
+fn role(report: &NodeStatus) -> &'static str {
     match report.role {
         _ if !stores_state(report) => "witness",
         Some(MemberRole::Voter) => "voter",
@@ -272,7 +273,7 @@ mod tests {
         let service_version = 1;
         let clock_ms = 0;
         let write_us = 0;
-        let report = NodeReport {
+        let report = NodeStatus {
             node,
             address,
             role,
@@ -285,7 +286,7 @@ mod tests {
             clock_ms,
             write_us,
             creating_snapshot: false,
-            http: None,
+            ..NodeStatus::default()
         };
         (node, Ok(report))
     }

@@ -24,7 +24,7 @@ pub(crate) struct Delays {
     slowest_link: SharedDuration,
     /// The time that the cluster needs to choose a small command.
     commit: SharedDuration,
-    /// The [pace](crate::NodeDetails::pace) that each node has reported last, and when.
+    /// The [pace](crate::NodeStatus::pace) that each node has reported last, and when.
     paces: Mutex<BTreeMap<NodeId, (Duration, Instant)>>,
 }
 

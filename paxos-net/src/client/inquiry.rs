@@ -47,10 +47,10 @@ enum NodeState {
     /// Its port is closed.
     Down,
     Running {
-        uptime: Option<Duration>,
+        uptime: Duration,
         since_hold: Option<Duration>,
         /// The first slot that it has not applied.
-        next: Option<Slot>,
+        next: Slot,
     },
 }
 
@@ -111,7 +111,7 @@ impl Client {
                 NodeState::Removed => return false,
                 NodeState::Down => return true,
                 NodeState::Running { uptime, .. } => {
-                    return uptime.is_none_or(|uptime| sighting.is_after(uptime, loss.sent));
+                    return sighting.is_after(uptime, loss.sent);
                 }
             }
             since = Instant::now();
@@ -132,7 +132,7 @@ impl Client {
                 let needed = *first_index.get_or_insert(index);
                 let sighting = self.sighting(leader, Instant::now()).await;
                 if let NodeState::Running { since_hold, next, .. } = sighting.state
-                    && next.is_none_or(|next| next >= needed)
+                    && next >= needed
                 {
                     return Ok(since_hold.is_some_and(|ago| sighting.is_after(ago, moment)));
                 }
@@ -168,7 +168,7 @@ impl Client {
             Ok(details) => NodeState::Running {
                 uptime: details.uptime,
                 since_hold: details.since_hold,
-                next: details.network.map(|network| network.lease_next),
+                next: details.network.lease_next,
             },
             Err(_) => NodeState::Unreachable,
         }

@@ -10,7 +10,7 @@ use super::calls::RETRY_DELAY_MAX;
 use super::error::ClientError;
 use super::setting::ReplicatedSetting;
 use crate::wire::protocol::Call;
-use crate::wire::protocol::details::NodeDetails;
+use crate::wire::protocol::status::NodeStatus;
 
 impl Client {
     /// The limits on idempotency keys after every change that was acknowledged before, and how
@@ -73,7 +73,7 @@ impl ReplicatedSetting for KeyLimitsChange {
         Call::ChangeKeyLimits(self)
     }
 
-    fn status(_: &Membership, details: NodeDetails) -> Option<KeyUsage> {
+    fn status(_: &Membership, details: NodeStatus) -> Option<KeyUsage> {
         Some(*details.keys?)
     }
 

@@ -8,7 +8,7 @@ use super::Client;
 use super::error::ClientError;
 use super::setting::ReplicatedSetting;
 use crate::wire::protocol::Call;
-use crate::wire::protocol::details::NodeDetails;
+use crate::wire::protocol::status::NodeStatus;
 
 /// The leader leases of a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,8 +60,8 @@ impl ReplicatedSetting for LeaseChange {
         Call::ChangeLease(self)
     }
 
-    fn status(membership: &Membership, details: NodeDetails) -> Option<LeaseStatus> {
-        let network = details.network?;
+    fn status(membership: &Membership, details: NodeStatus) -> Option<LeaseStatus> {
+        let network = details.network;
         let initial = membership.lease;
         Some(LeaseStatus { length: network.lease?, initial, is_fixed: network.has_fixed_lease })
     }

@@ -80,7 +80,7 @@ use self::wire::{Dialer, Wire};
 
 pub use self::backup::LogConnection;
 pub use self::client_of::ClientOf;
-pub use self::cluster_status::{ClusterStatus, NodeStatus, Observation, ObservedChange};
+pub use self::cluster_status::{ClusterStatus, NodeView, Observation, ObservedChange};
 pub use self::error::ClientError;
 pub use self::event_stream::{EventOf, EventStream, WatchError};
 pub use self::failover::Failover;
@@ -343,7 +343,7 @@ impl Client {
     /// others does not count while they get answers. With 0, the timeout is exact, as by default.
     ///
     /// Once the client has asked for the members or the details of the nodes, their slowest
-    /// [pace](crate::NodeDetails::pace) counts as a round trip.
+    /// [pace](crate::NodeStatus::pace) counts as a round trip.
     #[must_use]
     pub fn with_adaptive_timeout(self, round_trips: u32) -> Self {
         Client { timeout_round_trips: round_trips, ..self }

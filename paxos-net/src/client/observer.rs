@@ -67,7 +67,7 @@ impl ClusterObserver {
     /// failover.
     pub async fn overview(&mut self) -> Overview {
         let health = self.ask_nodes().await;
-        let details = health.details.iter().map(|(node, details)| (node.0, details)).collect();
+        let details = health.answered().map(|report| (report.node.0, report)).collect();
         let records = self.nodes.iter().map(|(id, node)| (*id, node.changes.as_slice()));
         let overview = Overview::new(self.observation(&health), &details, Failover::all(records));
         Overview {

@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use paxos_core::{DetectorChoice, ElectionPolicy, NodeId};
 use serde::Serialize;
 
-use super::cluster_status::{ClusterStatus, NodeState, NodeStatus, Observation};
+use super::cluster_status::{ClusterStatus, NodeState, NodeView, Observation};
 use super::failover::Failover;
 use crate::wire::drops::DroppedCommands;
 use crate::wire::finding::HealthFinding;
-use crate::wire::protocol::details::{CommandRate, NetworkDetails, NodeDetails};
+use crate::wire::protocol::status::{CommandRate, NetworkDetails, NodeStatus};
 
 /// An [`Observation`], and what a person wants to know first.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
@@ -39,14 +39,14 @@ pub struct Overview {
 impl Overview {
     pub(super) fn new(
         observation: Observation,
-        details: &BTreeMap<u64, &NodeDetails>,
+        details: &BTreeMap<u64, &NodeStatus>,
         failovers: Vec<Failover>,
     ) -> Self {
         let status = &observation.status;
         let rate = status.leader.and_then(|leader| details.get(&leader)?.commands);
-        let network = |node: &NodeStatus| details.get(&node.node)?.network.as_ref();
+        let network = |node: &NodeView| details.get(&node.node).map(|status| &status.network);
         let suspects = status.nodes.iter().map(|node| {
-            let level = network(node).map_or(1000, |network| suspected_from(network));
+            let level = network(node).map_or(1000, suspected_from);
             let suspected = node.suspicion.iter().filter(|(_, suspicion)| **suspicion >= level);
             (node.node, suspected.map(|(NodeId(peer), _)| *peer).collect())
         });
@@ -98,26 +98,25 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::wire::protocol::details::Versions;
 
     fn overview(states: [&'static str; 3], policy: ElectionPolicy) -> Overview {
-        let nodes = (1..).zip(states).map(|(node, state)| NodeStatus {
+        let nodes = (1..).zip(states).map(|(node, state)| NodeView {
             node,
             state,
             up: state != "down",
             suspicion: [(NodeId(7), 200), (NodeId(8), 1500), (NodeId(9), 8000)].into(),
-            ..NodeStatus::default()
+            ..NodeView::default()
         });
         let status = ClusterStatus { leader: Some(2), nodes: nodes.collect() };
         let mut network = NetworkDetails::default();
         network.election.policy = policy;
-        let details = NodeDetails {
+        let details = NodeStatus {
             commands: Some(CommandRate {
                 per_second: 1200,
                 latency: Some(Duration::from_micros(1340)),
             }),
-            network: Some(network.into()),
-            ..NodeDetails::new(Versions::of_this_program(1))
+            network,
+            ..NodeStatus::default()
         };
         let observation = Observation { status, ..Observation::default() };
         Overview::new(observation, &[(1, &details), (2, &details)].into(), Vec::new())

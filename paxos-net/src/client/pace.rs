@@ -2,7 +2,7 @@
 //!
 //! A command needs round trips and one sync. A change of the membership or a transfer also waits
 //! for earlier commands and for heartbeats. Only the nodes know how long these take, and report it
-//! as their [pace](crate::NodeDetails::pace).
+//! as their [pace](crate::NodeStatus::pace).
 
 use std::time::Duration;
 
@@ -47,7 +47,7 @@ impl Client {
 /// then allows. If its timeout is exact, returns zero at once.
 pub async fn measured_timeout(client: &Client) -> Duration {
     if client.timeout_round_trips > 0 {
-        client.details().await;
+        client.statuses().await;
     }
     client.adaptive_timeout()
 }

@@ -12,7 +12,7 @@ use super::error::ClientError;
 use super::wire::Wire;
 use crate::wire::protocol::Call;
 use crate::wire::protocol::Refused;
-use crate::wire::protocol::details::NodeDetails;
+use crate::wire::protocol::status::NodeStatus;
 
 /// The delay before a node is asked again.
 const RETRY_DELAY: Duration = Duration::from_millis(25);
@@ -31,7 +31,7 @@ pub(super) trait ReplicatedSetting: Copy + Send + Sync + 'static {
 
     fn call(self) -> Call;
     /// The setting at a node; `None` if the node does not report it yet.
-    fn status(membership: &Membership, details: NodeDetails) -> Option<Self::Status>;
+    fn status(membership: &Membership, details: NodeStatus) -> Option<Self::Status>;
     fn is_applied(self, status: &Self::Status) -> bool;
     /// The message if a node refuses the value.
     fn why_invalid(self) -> String;
@@ -145,6 +145,6 @@ async fn status_at<C: ReplicatedSetting>(
             format!("node {} is a witness and does not know {}: ask another", node.0, C::NAME);
         return Err(ClientError::Configuration(text));
     }
-    let is_current = details.network.as_ref().is_none_or(|network| network.lease_next >= next);
+    let is_current = details.network.lease_next >= next;
     Ok(if is_current { C::status(&membership, details) } else { None })
 }

@@ -142,7 +142,7 @@ impl CertificateReport {
     /// See [`expiry_warning`]. A report lacks the lifetime of the certificate, so prefer
     /// [`Credentials::expiry_warning`] or [`certificate_warning`][details].
     ///
-    /// [details]: crate::wire::NodeDetails::certificate_warning
+    /// [details]: crate::wire::NodeStatus::certificate_warning
     pub fn warning(&self, now: SystemTime) -> Option<String> {
         expiry_warning(self.days_left(now))
     }

@@ -20,6 +20,6 @@ pub use discovery::PeerDetails;
 pub use drops::{DroppedCommand, DroppedCommands, FailedCommand};
 pub use finding::{CatchUpProgress, CatchUpStep, HealthFinding, Severity, Symptom};
 pub use peer_list::PeerList;
-pub use protocol::details::{
-    CommandRate, HeartbeatPage, NetworkDetails, NodeDetails, ReceivedHeartbeat, Versions,
+pub use protocol::status::{
+    CommandRate, HeartbeatPage, NetworkDetails, NodeStatus, ReceivedHeartbeat, Versions,
 };

@@ -253,8 +253,10 @@ async fn a_call_in_a_json_frame_gets_its_response_with_either_codec() {
     for codec in [Codec::Binary, Codec::Json] {
         let mut config = world.client_config(&[(1, &endpoint)]);
         config.codec = codec;
-        let details = paxos_net::Client::new(config).unwrap().details().await;
-        assert_eq!(details[&NodeId(1)], Err(ClientError::Refused(Refused::Unsupported)));
+        let client = paxos_net::Client::new(config).unwrap();
+        assert_eq!(client.status(NodeId(1)).await.unwrap().address, "h1:1");
+        let refused = ClientError::Refused(Refused::Unsupported);
+        assert_eq!(client.heartbeats(NodeId(1), 0).await, Err(refused));
     }
 }
 

@@ -142,9 +142,8 @@ fn a_timeout_that_is_too_short_for_the_distance_gives_a_temporary_error() {
 fn a_distant_client_sees_which_nodes_are_up() {
     three_nodes(2 * MS, async |cluster| {
         let client = client_at(cluster, 0, LinkProfile::of(700 * MS));
-        let (statuses, details) = tokio::join!(client.statuses(), client.details());
+        let statuses = client.statuses().await;
         assert!(statuses.values().all(Result::is_ok), "{statuses:?}");
-        assert!(details.values().all(Result::is_ok), "{details:?}");
         let mut observer = ClusterObserver::new(client);
         let mut up =
             async || observer.observe().await.status.nodes.iter().filter(|it| it.up).count();

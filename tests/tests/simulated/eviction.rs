@@ -92,7 +92,7 @@ fn hold_behind_a_backlog(megabytes: u64, restarts: bool) {
             cluster.kill(TWO);
             cluster.start(TWO).unwrap();
         }
-        let mut details = cluster.admin().unwrap().details().await;
+        let mut details = cluster.admin().unwrap().statuses().await;
         assert!(details.remove(&TWO).unwrap().unwrap().held_command.is_some());
         assert_eq!(add(0, 0).await, megabytes);
     });
@@ -124,7 +124,7 @@ fn a_witness_reports_a_lack_of_space_while_its_log_still_grows() {
             cluster.fill_disk(WITNESS, is_short);
             increment(&mut cluster, 1).await;
             sleep(Duration::from_secs(3)).await;
-            let mut details = cluster.admin().unwrap().details().await;
+            let mut details = cluster.admin().unwrap().statuses().await;
             let findings = details.remove(&WITNESS).unwrap().unwrap().findings;
             let is_reported = findings.iter().any(|finding| finding.symptom == Symptom::DiskShort);
             assert_eq!(is_reported, is_short, "{findings:?}");

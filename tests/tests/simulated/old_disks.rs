@@ -44,7 +44,7 @@ async fn add(cluster: &mut VirtualCluster, amounts: impl IntoIterator<Item = u64
 }
 
 async fn has_alarm(cluster: &mut VirtualCluster, node: NodeId) -> bool {
-    let details = cluster.admin().unwrap().details().await.remove(&node).unwrap().unwrap();
+    let details = cluster.admin().unwrap().statuses().await.remove(&node).unwrap().unwrap();
     details.alarms.iter().any(|alarm| alarm.starts_with("node 1 has stopped serving"))
 }
 

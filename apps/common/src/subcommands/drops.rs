@@ -6,6 +6,7 @@ use anyhow::Context;
 use clap::{Args, Subcommand};
 use paxos_core::internal::CommandPlace;
 use paxos_core::{NodeId, RoleKind, Slot};
+use paxos_net::NodeStatus;
 use paxos_net::client::ClusterHealth;
 use paxos_net::internal::read_failure;
 use paxos_net::protocol::Refused;
@@ -174,8 +175,8 @@ fn dropped_places(health: &ClusterHealth) -> BTreeSet<CommandPlace> {
 fn held_commands(health: &ClusterHealth) -> Vec<HeldCommand> {
     let dropped = dropped_places(health);
     let mut holders = BTreeMap::<_, Vec<_>>::new();
-    for (node, details) in &health.details {
-        if let Some(place) = details.held_command
+    for NodeStatus { node, held_command, .. } in health.answered() {
+        if let Some(place) = *held_command
             && !dropped.contains(&place)
         {
             holders.entry(place).or_default().push(*node);
@@ -196,7 +197,7 @@ async fn best_report(
         place.index, place.slot.0
     );
     let mut best = Err(Fault::new(Exit::CheckFailed, missing).into());
-    for node in health.details.keys() {
+    for NodeStatus { node, .. } in health.answered() {
         match read_failure(client, *node, place).await {
             Ok(Some(report)) if report.cause.is_some() => return Ok(report),
             Ok(Some(report)) => best = Ok(report),

@@ -5,7 +5,7 @@ use std::time::SystemTime;
 
 use clap::Args;
 use paxos_core::NodeId;
-use paxos_net::client::{ClusterHealth, ClusterStatus, NodeStatus};
+use paxos_net::client::{ClusterHealth, ClusterStatus, NodeView};
 use paxos_net::credentials::expiry_warning;
 use paxos_net::wire::DroppedCommands;
 use paxos_net::{HealthFinding, Symptom, Versions};
@@ -42,7 +42,7 @@ impl StatusCommand {
     pub fn run(&self, output: &Output) -> anyhow::Result<Exit> {
         let health = self.common.with_client(async |client| Ok(client.health().await))?;
         let status = &health.status;
-        let versions = ClusterVersions(health.details.clone());
+        let versions = ClusterVersions::in_health(&health);
         let result = StatusResult::new(&health, &versions, self.stop_verdict(&health)?);
         let table = table_with(status, |node| certificate_warning(&health, NodeId(node.node)));
         let lines = [vec![table], versions.lines(), result.priorities(), result.health()];
@@ -110,7 +110,7 @@ struct StopVerdict {
 #[derive(Serialize)]
 struct NodeResult<'a> {
     #[serde(flatten)]
-    status: &'a NodeStatus,
+    status: &'a NodeView,
     versions: Option<&'a Versions>,
     holds_upgrade: bool,
     refused_by: BTreeMap<NodeId, String>,
@@ -186,8 +186,7 @@ impl<'a> StatusResult<'a> {
 }
 
 fn certificate_warning(health: &ClusterHealth, node: NodeId) -> Option<String> {
-    let report = health.reports.get(&node)?.as_ref().ok()?;
-    health.details.get(&node)?.certificate_warning(report, SystemTime::now())
+    health.report(node)?.certificate_warning(SystemTime::now())
 }
 
 /// The state as a table. It lacks the lifetimes of the certificates, so its warnings about them
@@ -198,7 +197,7 @@ pub fn table(status: &ClusterStatus) -> String {
 
 fn table_with(
     status: &ClusterStatus,
-    certificate_warning: impl Fn(&NodeStatus) -> Option<String>,
+    certificate_warning: impl Fn(&NodeView) -> Option<String>,
 ) -> String {
     let width = status.nodes.iter().map(|node| node.addr.len()).max().unwrap_or(0).max(7);
     // The slots of a restored cluster have 16 digits.
@@ -252,7 +251,7 @@ mod tests {
     fn table_is_aligned() {
         let node = |node, up| {
             let addr = format!("127.0.0.1:740{node}");
-            NodeStatus { node, addr, up, applied: up.then_some(1 << 51), ..NodeStatus::default() }
+            NodeView { node, addr, up, applied: up.then_some(1 << 51), ..NodeView::default() }
         };
         let nodes = vec![node(1, true), node(2, false)];
         let table = table(&ClusterStatus { leader: Some(1), nodes });

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use paxos_core::encoding::marks::printable;
 use paxos_core::{NodeId, StateMachine};
-use paxos_net::{Client, NetworkDetails, NodeDetails, Versions};
+use paxos_net::client::ClusterHealth;
+use paxos_net::{Client, NetworkDetails, NodeStatus, Versions};
 
 use crate::subcommands::quorums::node_list;
 
@@ -17,12 +18,16 @@ pub fn long_version<S: StateMachine>(app: &str) -> &'static str {
 
 /// The details of the nodes that have answered.
 #[derive(Default)]
-pub(crate) struct ClusterVersions(pub(crate) BTreeMap<NodeId, NodeDetails>);
+pub(crate) struct ClusterVersions(pub(crate) BTreeMap<NodeId, NodeStatus>);
 
 impl ClusterVersions {
     pub(crate) async fn ask(client: &Client) -> Self {
-        let answers = client.details().await.into_iter();
-        Self(answers.filter_map(|(node, details)| Some((node, details.ok()?))).collect())
+        let answers = client.statuses().await.into_values().flatten();
+        Self(answers.map(|status| (status.node, status)).collect())
+    }
+
+    pub(crate) fn in_health(health: &ClusterHealth) -> Self {
+        Self(health.answered().map(|status| (status.node, status.clone())).collect())
     }
 
     pub(crate) fn of(&self, node: NodeId) -> Option<&Versions> {
@@ -43,9 +48,9 @@ impl ClusterVersions {
         self.0.get(&node)?.elects_after
     }
 
-    /// The measurements and settings of a node, if its program reports them.
+    /// The measurements and settings of a node.
     pub(crate) fn network(&self, node: NodeId) -> Option<&NetworkDetails> {
-        self.0.get(&node)?.network.as_deref()
+        self.0.get(&node).map(|status| &status.network)
     }
 
     pub(crate) fn priority(&self, node: NodeId) -> Option<u8> {
@@ -81,7 +86,12 @@ mod tests {
     fn a_node_with_a_lower_protocol_is_outdated() {
         let mut nodes = [1, 1].map(Versions::of_this_program);
         nodes[1].protocol += 1;
-        let mixed = ClusterVersions((1..).map(NodeId).zip(nodes.map(NodeDetails::new)).collect());
+        let mixed = ClusterVersions(
+            (1..)
+                .map(NodeId)
+                .zip(nodes.map(|versions| NodeStatus { versions, ..NodeStatus::default() }))
+                .collect(),
+        );
         assert!(mixed.outdated().map(|(node, _)| node).eq([NodeId(1)]));
         assert_eq!(mixed.lines().len(), 2);
     }

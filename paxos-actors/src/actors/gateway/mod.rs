@@ -28,9 +28,9 @@ use paxos_core::{
     Ballot, Effect, ElectionPhase, LeaderChange, Membership, NodeId, RoleKind, Slot, Status, Time,
 };
 use paxos_net::Caller;
+use paxos_net::NodeStatus;
 use paxos_net::protocol::{
-    Call, ChangeRecord, ClientResponse, MembersReport, NodeReport, Refused, Relay, Response,
-    Unavailable,
+    Call, ChangeRecord, ClientResponse, MembersReport, Refused, Relay, Response, Unavailable,
 };
 use tokio::sync::oneshot;
 use tokio::task::yield_now;
@@ -367,7 +367,7 @@ impl GatewayActor {
                 let known = peers.map(Peers::known);
                 let membership = known.as_ref().map(|known| &known.configurations.newest().1);
                 let member = membership.and_then(|membership| membership.members.get(&router.me));
-                let report = NodeReport {
+                let report = NodeStatus {
                     node: router.me,
                     address,
                     role: member.map(|member| member.role),
@@ -383,6 +383,7 @@ impl GatewayActor {
                     write_us: router.gauges.write_time().as_micros() as u64,
                     creating_snapshot,
                     http: router.gauges.http_url(),
+                    ..NodeStatus::default()
                 };
                 let response = Response::Status(Box::new(report));
                 caller.replies.send(vec![ClientResponse { id, leader, response }]);

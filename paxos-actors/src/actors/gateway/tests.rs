@@ -204,7 +204,7 @@ fn a_forced_membership_change_is_proposed_alone_and_requires_an_admin() {
     assert_eq!((commands(first), commands(last)), (1, 1));
     let Proposal::Reconfigure(change) = alone else { panic!("{alone:?}") };
     assert_eq!((change.base, change.by.as_str()), (base, "admin/ada"));
-    assert_eq!((change.origin.number, &change.membership), (*number, &*membership));
+    assert_eq!((change.origin.number, &change.membership), (*number, &membership()));
     let outcome = Outcome::Reconfigured(Slot(300));
     table.applied(Time(1), applied(*number, vec![outcome.clone()]), Slot(9));
     assert_eq!(answers(&mut table), [(3, Response::Done(outcome))]);

@@ -71,7 +71,7 @@ async fn an_unsupported_reply_answer_event_or_state_ends_no_node_and_loses_nothi
         assert_says(cluster.alarm("snapshot").await, &[name, REMEDY]);
         let mut alarms = Vec::new();
         until("a client sees the alarm", async || {
-            let details = client.details().await.into_values().flatten();
+            let details = client.statuses().await.into_values().flatten();
             alarms.extend(details.flat_map(|details| details.alarms));
             !alarms.is_empty()
         })

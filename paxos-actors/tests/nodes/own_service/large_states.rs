@@ -163,7 +163,7 @@ async fn the_live_state_is_saved_if_the_log_cannot_be_replayed() {
     segment.write_all_at(b"damaged", offset).unwrap();
     cluster.snapshot(1).await;
     until("the node reports its log", async || {
-        let details = cluster.admin.details().await.remove(&NodeId(1)).unwrap();
+        let details = cluster.admin.statuses().await.remove(&NodeId(1)).unwrap();
         let findings = details.map(|details| details.findings).unwrap_or_default();
         findings.iter().any(|finding| finding.text.contains(".seg for a snapshot"))
     })

@@ -3,11 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use paxos_core::NodeId;
-
 use crate::wire::backup::BackupCondition;
 use crate::wire::finding::{HealthFinding, Symptom};
-use crate::wire::protocol::details::NodeDetails;
+use crate::wire::protocol::status::NodeStatus;
 
 /// A longer lag of a backup is a finding.
 pub const BACKUP_LAG_MAX: Duration = Duration::from_secs(10);
@@ -15,9 +13,9 @@ pub const BACKUP_LAG_MAX: Duration = Duration::from_secs(10);
 /// The clocks of a backup and of its cluster agree if they differ by at most this.
 pub const CLOCK_TOLERANCE: Duration = Duration::from_secs(5);
 
-pub(super) fn findings(nodes: &BTreeMap<NodeId, NodeDetails>) -> Vec<HealthFinding> {
+pub(super) fn findings<'a>(nodes: impl Iterator<Item = &'a NodeStatus>) -> Vec<HealthFinding> {
     let mut backups = BTreeMap::<u64, Vec<BackupCondition>>::new();
-    for (backup, condition) in nodes.values().flat_map(|details| &details.backups) {
+    for (backup, condition) in nodes.flat_map(|node| &node.backups) {
         backups.entry(*backup).or_default().push(*condition);
     }
     let mut findings = Vec::new();

@@ -17,8 +17,8 @@ use super::error::ClientError;
 use crate::transport::dial::DialError;
 use crate::wire::drops::{DroppedCommand, DroppedCommands};
 use crate::wire::finding::{HealthFinding, Severity, Symptom};
-use crate::wire::protocol::details::NodeDetails;
-use crate::wire::protocol::{LinkReport, MembersReport, NodeReport, Unavailable};
+use crate::wire::protocol::status::NodeStatus;
+use crate::wire::protocol::{LinkReport, MembersReport, Unavailable};
 
 pub use self::survival::{StopRisk, shortfall_of_running};
 
@@ -34,10 +34,8 @@ pub struct ClusterHealth {
     pub status: ClusterStatus,
     /// What is wrong, the most severe first.
     pub findings: Vec<HealthFinding>,
-    /// The report of each node, or why there is none.
-    pub reports: BTreeMap<NodeId, Result<NodeReport, ClientError>>,
-    /// The details of the nodes that have answered.
-    pub details: BTreeMap<NodeId, NodeDetails>,
+    /// The status of each node, or why there is none.
+    pub reports: BTreeMap<NodeId, Result<NodeStatus, ClientError>>,
     /// The newest membership that one of them knows.
     pub members: Option<MembersReport>,
     /// The dropped commands, according to the node that knows most of them.
@@ -46,8 +44,7 @@ pub struct ClusterHealth {
 
 /// What one node has answered.
 pub(super) struct NodeAnswers {
-    pub(super) report: NodeReport,
-    pub(super) details: NodeDetails,
+    pub(super) report: NodeStatus,
     pub(super) members: MembersReport,
 }
 
@@ -58,18 +55,14 @@ impl ClusterHealth {
         let members = newest_members(&answers).cloned();
         let mut health = ClusterHealth { members, ..ClusterHealth::default() };
         for (node, answers) in answers {
-            let report = answers.map(|NodeAnswers { report, details, .. }| {
-                health.details.insert(node, details);
-                report
-            });
-            health.reports.insert(node, report);
+            health.reports.insert(node, answers.map(|answers| answers.report));
         }
         health.status = ClusterStatus::new(&health.reports, addresses);
         let nodes = health.reports.keys().filter(|node| !health.is_removed(**node));
         let of_nodes = nodes.flat_map(|node| health.findings_of(*node));
         health.findings = of_nodes.collect();
         health.findings.extend(health.findings_of_cluster());
-        health.findings.extend(backups::findings(&health.details));
+        health.findings.extend(backups::findings(health.answered()));
         health.add_drops();
         HealthFinding::sort(&mut health.findings);
         health.correct_status();
@@ -81,18 +74,23 @@ impl ClusterHealth {
         self.findings.iter().all(|finding| finding.severity == Severity::Warning)
     }
 
+    /// The status of a node, if it has answered.
+    pub fn report(&self, node: NodeId) -> Option<&NodeStatus> {
+        self.reports.get(&node)?.as_ref().ok()
+    }
+
+    /// The status of each node that has answered.
+    pub fn answered(&self) -> impl Iterator<Item = &NodeStatus> {
+        self.reports.values().flatten()
+    }
+
     /// The running peers that refuse a node, with their reasons.
     pub fn refusals(&self, node: NodeId) -> BTreeMap<NodeId, String> {
-        let reason = |peer: &NodeId, details: &NodeDetails| {
-            let Some(own) = self.details.get(&node) else {
-                return details.refuses.get(&node).cloned();
-            };
-            own.refused_by.get(peer).cloned()
+        let reason = |peer: &NodeStatus| match self.report(node) {
+            Some(own) => own.refused_by.get(&peer.node).cloned(),
+            None => peer.refuses.get(&node).cloned(),
         };
-        self.details
-            .iter()
-            .filter_map(|(peer, details)| Some((*peer, reason(peer, details)?)))
-            .collect()
+        self.answered().filter_map(|peer| Some((peer.node, reason(peer)?))).collect()
     }
 
     fn findings_of(&self, node: NodeId) -> Vec<HealthFinding> {
@@ -117,7 +115,7 @@ impl ClusterHealth {
             // Another start would end in the same way.
             Err(_) => return findings,
         };
-        findings.extend(HealthFinding::of_node(report, &self.details[&node]));
+        findings.extend(HealthFinding::of_node(report));
         for (peer, link) in report.links.iter().filter(|(_, link)| !link.up || has_small_mtu(link))
         {
             if self.report(*peer).is_some()
@@ -145,7 +143,7 @@ impl ClusterHealth {
     fn findings_of_cluster(&self) -> Vec<HealthFinding> {
         let mut findings = Vec::new();
         let mut add = |symptom, text: &str| findings.push(HealthFinding::new(symptom, None, text));
-        let reaches = self.reports.values().flatten().map(|report| Unavailable::of(&report.status));
+        let reaches = self.answered().map(|report| Unavailable::of(&report.status));
         let (Some(reach), Some(members)) =
             (reaches.max_by_key(|reach| reach.reached), &self.members)
         else {
@@ -155,7 +153,7 @@ impl ClusterHealth {
         if self.status.leader.is_none() {
             // A node that is cut off has reported the same.
             let is_new = self.findings.iter().all(|finding| finding.text != reach.to_string());
-            let ballots = self.reports.values().flatten().filter_map(|report| report.status.leader);
+            let ballots = self.answered().filter_map(|report| report.status.leader);
             if reach.reached < reach.needed && is_new {
                 add(Symptom::NoLeader, &reach.to_string())
             } else if let Some(ballot) = ballots.max() {
@@ -188,19 +186,18 @@ impl ClusterHealth {
 
     /// All replicas have the same drops, so each drop is one finding about the cluster.
     fn add_drops(&mut self) {
-        let reports = self.reports.iter().filter_map(|(node, report)| {
-            Some((&self.details.get(node)?.drops, report.as_ref().ok()?.clock_ms))
-        });
+        let reports = self.answered().map(|report| (&report.drops, report.clock_ms));
         // Only the node that has received an HTTP request knows its caller. Its peers hide names.
         let names = |drops: &DroppedCommands| {
             drops.recent.iter().filter(|command| !command.identity.ends_with("/*")).count()
         };
         let best = reports.max_by_key(|(drops, _)| (drops.count, names(drops)));
         let Some((drops, now_ms)) = best else { return };
+        self.drops = drops.clone();
         let is_new = |command: &&DroppedCommand| {
             command.at_ms.is_some_and(|at_ms| now_ms.saturating_sub(at_ms) < DROP_REPORTED_MS)
         };
-        for command in drops.recent.iter().rev().filter(is_new) {
+        for command in self.drops.recent.iter().rev().filter(is_new) {
             let text = format!(
                 "the cluster has dropped {command}, because every replica had failed in it: read \
                  it with `drops show {}`, and correct the service, or add memory if it ran out",
@@ -208,7 +205,6 @@ impl ClusterHealth {
             );
             self.findings.push(HealthFinding::new(Symptom::CommandDropped, None, text));
         }
-        self.drops = drops.clone();
     }
 
     /// Adds to the status what only the findings show.
@@ -226,10 +222,6 @@ impl ClusterHealth {
         }
     }
 
-    fn report(&self, node: NodeId) -> Option<&NodeReport> {
-        self.reports.get(&node)?.as_ref().ok()
-    }
-
     fn membership(&self) -> Option<&Membership> {
         self.members.as_ref().map(|members| &members.membership)
     }
@@ -240,8 +232,8 @@ impl ClusterHealth {
 
     /// Whether any node knows a later life than the one that has answered.
     fn is_former_life(&self, node: NodeId) -> bool {
-        let newest = self.details.values().filter_map(|details| details.lives.get(&node)).max();
-        let own = self.details.get(&node).and_then(|details| details.life);
+        let newest = self.answered().filter_map(|report| report.lives.get(&node)).max();
+        let own = self.report(node).map(|report| report.life);
         own.zip(newest).is_some_and(|(own, newest)| own < *newest)
     }
 

@@ -7,44 +7,44 @@ use paxos_core::encoding::marks::printable;
 use paxos_core::upkeep::UpkeepStatus;
 
 use crate::wire::finding::{HealthFinding, Severity, Symptom};
-use crate::wire::protocol::details::NodeDetails;
-use crate::wire::protocol::{NodeReport, Unavailable};
+use crate::wire::protocol::Unavailable;
+use crate::wire::protocol::status::NodeStatus;
 
 /// A disk is slow if a write to the log takes longer on average, in microseconds.
 const WRITE_US_MAX: u64 = 50_000;
 
 impl HealthFinding {
     /// The findings about a node of any release, the most severe first.
-    pub fn of_node(report: &NodeReport, details: &NodeDetails) -> Vec<Self> {
+    pub fn of_node(report: &NodeStatus) -> Vec<Self> {
         let node = Some(report.node);
         let own =
             |finding: &Self| HealthFinding { node, text: printable(&finding.text), ..*finding };
-        let mut findings: Vec<_> = details.findings.iter().map(own).collect();
+        let mut findings: Vec<_> = report.findings.iter().map(own).collect();
         let mut add = |symptom, text: &str| findings.push(Self::new(symptom, node, text));
-        for alarm in &details.alarms {
+        for alarm in &report.alarms {
             if alarm == UpkeepStatus::BLOCKED {
                 // The node may have a finding of its own that names the call.
-                if details.findings.iter().all(|finding| finding.symptom != Symptom::Blocked) {
+                if report.findings.iter().all(|finding| finding.symptom != Symptom::Blocked) {
                     add(Symptom::Blocked, alarm);
                 }
-            } else if details.findings.iter().all(|finding| finding.text != *alarm) {
+            } else if report.findings.iter().all(|finding| finding.text != *alarm) {
                 add(Symptom::Alarm, alarm);
             }
         }
-        if report.status.alarms > details.alarms.len() as u64 {
+        if report.status.alarms > report.alarms.len() as u64 {
             add(Symptom::Alarm, "it has raised an alarm that only its log describes");
         }
         if is_cut_off(report) {
             add(Symptom::CutOff, &Unavailable::of(&report.status).to_string());
         }
-        if let Some(seconds) = details.elects_after.map(|rest| rest.as_millis().div_ceil(1000)) {
+        if let Some(seconds) = report.elects_after.map(|rest| rest.as_millis().div_ceil(1000)) {
             let text = format!(
                 "it has just started, and votes in no election for {seconds} s more: wait before \
                  you stop another node"
             );
             add(Symptom::Starting, &text);
         }
-        if let Some(warning) = details.certificate_warning(report, SystemTime::now()) {
+        if let Some(warning) = report.certificate_warning(SystemTime::now()) {
             let advice = "run `certs renew`, or replace its authority if `certs show` names that";
             add(Symptom::Certificate, &format!("its certificate {warning}: {advice}"));
         }
@@ -62,7 +62,7 @@ impl HealthFinding {
     }
 }
 
-fn is_cut_off(report: &NodeReport) -> bool {
+fn is_cut_off(report: &NodeStatus) -> bool {
     let Status { leader, reached, reached_weight, total_weight, needed_weight, .. } =
         &report.status;
     // A witness counts only the first members, so it may follow a leader without a quorum.

@@ -8,7 +8,6 @@ use paxos_core::{Ballot, HostedRoles, Life, Member, Quorums, Slot, Status};
 
 use super::*;
 use crate::pki::credentials::CertificateReport;
-use crate::wire::protocol::details::Versions;
 
 /// The answers of a cluster in which node 1 leads.
 struct Cluster(AnswersByNode);
@@ -40,9 +39,7 @@ impl Cluster {
     }
 
     fn with_symptom(self, node: u64, symptom: Symptom) -> Self {
-        self.with(node, |answer| {
-            answer.details.findings.push(HealthFinding::new(symptom, None, ""))
-        })
+        self.with(node, |answer| answer.report.findings.push(HealthFinding::new(symptom, None, "")))
     }
 
     fn crash(mut self, node: u64) -> Self {
@@ -83,7 +80,7 @@ fn healthy(node: NodeId, membership: &Membership) -> NodeAnswers {
         next,
         ..Status::default()
     };
-    let report = NodeReport {
+    let report = NodeStatus {
         node,
         address: String::new(),
         role: Some(role),
@@ -92,11 +89,7 @@ fn healthy(node: NodeId, membership: &Membership) -> NodeAnswers {
         next: if role.learns() { next } else { Slot::FIRST },
         links: BTreeMap::new(),
         certificate: CertificateReport { expires_s: 1 << 36, ..CertificateReport::default() },
-        service_version: 1,
-        clock_ms: 0,
-        write_us: 0,
-        creating_snapshot: false,
-        http: None,
+        ..NodeStatus::default()
     };
     let genesis = membership.clone();
     let members = MembersReport {
@@ -106,7 +99,7 @@ fn healthy(node: NodeId, membership: &Membership) -> NodeAnswers {
         settled: true,
         next,
     };
-    NodeAnswers { report, details: NodeDetails::new(Versions::of_this_program(1)), members }
+    NodeAnswers { report, members }
 }
 
 fn three() -> Cluster {
@@ -151,7 +144,7 @@ fn a_node_that_answers_may_still_not_count() {
     }
     let changes: [fn(&mut NodeAnswers); 3] = [
         |answer| answer.report.next = Slot(9),
-        |answer| answer.details.elects_after = Some(Duration::from_secs(1)),
+        |answer| answer.report.elects_after = Some(Duration::from_secs(1)),
         |answer| answer.report.hosts.retain(|role| *role != RoleKind::Acceptor),
     ];
     changes.into_iter().for_each(|change| three().with(3, change).assert_survives(0, &[3]));
@@ -174,12 +167,12 @@ fn a_node_without_a_link_to_the_leader_counts_only_if_the_leader_stops() {
 fn a_former_life_is_reported_and_does_not_count() {
     let rejoined = |life| {
         Cluster::of(&[Voter, Voter, Witness])
-            .with(2, |two| two.details.lives = [(NodeId(3), Life::FIRST.next().unwrap())].into())
-            .with(3, |three| three.details.life = life)
+            .with(2, |two| two.report.lives = [(NodeId(3), Life::FIRST.next().unwrap())].into())
+            .with(3, |three| three.report.life = life)
     };
-    assert_eq!(rejoined(Some(Life::FIRST)).symptoms(), [Symptom::FormerLife]);
-    rejoined(Some(Life::FIRST)).assert_survives(0, &[3]);
-    rejoined(Life::FIRST.next()).assert_survives(1, &[1, 2, 3]);
+    assert_eq!(rejoined(Life::FIRST).symptoms(), [Symptom::FormerLife]);
+    rejoined(Life::FIRST).assert_survives(0, &[3]);
+    rejoined(Life::FIRST.next().unwrap()).assert_survives(1, &[1, 2, 3]);
 }
 
 #[test]
@@ -219,7 +212,7 @@ fn a_node_without_a_quorum_is_cut_off_unless_it_follows_a_leader() {
 #[test]
 fn a_restart_helps_a_blocked_service_unless_its_disk_hangs() {
     let blocked =
-        || three().with(3, |answer| answer.details.alarms.push(UpkeepStatus::BLOCKED.to_owned()));
+        || three().with(3, |answer| answer.report.alarms.push(UpkeepStatus::BLOCKED.to_owned()));
     assert_eq!(blocked().health().findings[0].severity, Severity::Stuck);
     let hung = blocked().with_symptom(3, Symptom::DiskHung).health().findings.remove(0);
     assert_eq!((hung.symptom, hung.severity), (Symptom::DiskHung, Severity::Unready));
@@ -229,7 +222,7 @@ fn a_restart_helps_a_blocked_service_unless_its_disk_hangs() {
 fn a_finding_of_a_later_release_keeps_its_severity() {
     let json = r#"{"symptom":"hot","severity":"unready","node":3,"text":"\u001b"}"#;
     let later = || {
-        three().with(3, |answer| answer.details.findings.push(serde_json::from_str(json).unwrap()))
+        three().with(3, |answer| answer.report.findings.push(serde_json::from_str(json).unwrap()))
     };
     later().assert_survives(0, &[3]);
     assert!(!later().health().findings[0].text.contains('\u{1b}'));
@@ -264,12 +257,12 @@ fn a_drop_is_one_warning_for_a_day_and_stays_listed_with_the_name_of_its_caller(
     for (clock_ms, findings) in [(DROP_REPORTED_MS - 1, 1), (DROP_REPORTED_MS, 0)] {
         let has_dropped = |answer: &mut NodeAnswers| {
             answer.report.clock_ms = clock_ms;
-            answer.details.drops = drops.clone();
+            answer.report.drops = drops.clone();
         };
         let health = Cluster::of(&[Voter, Voter, Witness])
             .with(1, has_dropped)
             .with(2, has_dropped)
-            .with(2, |answer| answer.details.drops.recent[0].identity = "client/*".to_owned())
+            .with(2, |answer| answer.report.drops.recent[0].identity = "client/*".to_owned())
             .health();
         assert_eq!(health.findings.len(), findings);
         assert_eq!(health.drops, drops);

@@ -166,7 +166,7 @@ impl Links {
         self.shared.upgrade().map(|shared| shared.certificate.report())
     }
 
-    /// See [`NodeDetails::validities`](crate::wire::NodeDetails::validities). The list is empty if
+    /// See [`NodeStatus::validities`](crate::wire::NodeStatus::validities). The list is empty if
     /// the endpoint is closed.
     pub fn validities(&self) -> Vec<Validity> {
         self.shared.upgrade().map(|shared| shared.certificate.validities()).unwrap_or_default()

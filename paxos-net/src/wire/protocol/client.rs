@@ -14,8 +14,8 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use super::change::MembershipRequest;
-use super::details::{HeartbeatPage, NodeDetails};
-use super::reports::{ChangeRecord, MembersReport, NodeReport};
+use super::reports::{ChangeRecord, MembersReport};
+use super::status::{HeartbeatPage, NodeStatus};
 use super::unavailable::Unavailable;
 use crate::wire::backup::{BackupProgress, LogPage, LogPageRequest};
 use crate::wire::drops::FailurePage;
@@ -76,7 +76,7 @@ pub enum Call {
         /// this one.
         next: Slot,
     },
-    /// Return the status of the node.
+    /// Return the frozen part of the status of the node.
     Status,
     /// Check that the node is reachable. Its endpoint answers immediately.
     Ping,
@@ -121,7 +121,7 @@ pub enum Call {
         /// The offset of the chunk in the snapshot, in bytes.
         offset: u64,
     },
-    /// Return the [`NodeDetails`].
+    /// Return the other fields of the status.
     Details,
     /// Propose a change of the lease. Only an admin may ask, and only the leader. The details show
     /// when the change is applied.
@@ -274,8 +274,8 @@ pub enum Response {
         /// many milliseconds ago, by the clock of the answering node; `None`: unknown.
         behind_ms: Option<u64>,
     },
-    /// The status of the node.
-    Status(Box<NodeReport>),
+    /// The answer to [`Call::Status`].
+    Status(#[serde(with = "super::status_parts")] Box<NodeStatus>),
     /// The request had no effect and never will.
     Refused(Refused),
     /// The request may have had an effect, or may still have one. For a query: the node had relayed
@@ -328,7 +328,7 @@ pub enum Response {
         addresses: BTreeMap<NodeId, String>,
     },
     /// The answer to [`Call::Details`].
-    Details(Box<NodeDetails>),
+    Details(Box<NodeStatus>),
     /// The change is passed to the proposer. It is lost if the leader fails.
     Proposed,
     /// The answer to [`Call::Heartbeats`].

@@ -3,9 +3,10 @@
 
 mod change;
 pub(crate) mod client;
-pub(crate) mod details;
 mod peer;
 pub(crate) mod reports;
+pub(crate) mod status;
+mod status_parts;
 mod substitutes;
 mod unavailable;
 
@@ -17,7 +18,7 @@ pub use self::client::{
     Response,
 };
 pub use self::peer::{Forwarded, Hello, HelloAnswer, PeerRefusal, Relay};
-pub use self::reports::{ChangeRecord, LinkReport, MembersReport, NodeReport};
+pub use self::reports::{ChangeRecord, LinkReport, MembersReport};
 pub use self::unavailable::Unavailable;
 
 /// The highest version of the network protocol that this crate implements. A connection uses the

@@ -1,11 +1,7 @@
-//! What a node reports about itself, its links, the membership and leader changes.
+//! What a node reports about its links, the membership and leader changes.
 
-use std::collections::BTreeMap;
-
-use paxos_core::{LeaderChange, MemberRole, Membership, NodeId, RoleKind, Slot, Status};
+use paxos_core::{LeaderChange, Membership, Slot};
 use serde::{Deserialize, Serialize};
-
-use crate::pki::credentials::CertificateReport;
 
 /// A leader change, as a node saw it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -30,37 +26,6 @@ pub struct MembersReport {
     pub settled: bool,
     /// The first slot that the node does not know to be chosen.
     pub next: Slot,
-}
-
-/// The status of a node.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct NodeReport {
-    /// The node.
-    pub node: NodeId,
-    /// Its address in the membership.
-    pub address: String,
-    /// Its role in the newest membership that it knows; `None`: not a member.
-    pub role: Option<MemberRole>,
-    /// The roles that its process hosts.
-    pub hosts: Vec<RoleKind>,
-    /// The status that its roles report.
-    pub status: Status,
-    /// The first slot that its state machine has not applied.
-    pub next: Slot,
-    /// Its links to the other nodes.
-    pub links: BTreeMap<NodeId, LinkReport>,
-    /// Its certificate.
-    pub certificate: CertificateReport,
-    /// The highest version of the service that its program supports.
-    pub service_version: u32,
-    /// The time of its clock, in milliseconds since 1970.
-    pub clock_ms: u64,
-    /// The average time of the writes to its log within the last minute, in microseconds.
-    pub write_us: u64,
-    /// Whether it is creating a snapshot.
-    pub creating_snapshot: bool,
-    /// The URL of its HTTP server, if it has one.
-    pub http: Option<String>,
 }
 
 /// The status of a link to a peer.

@@ -17,6 +17,7 @@ use paxos_core::{
     ClusterId, Configurations, Membership, Message, NodeId, Operation, Origin, Outcome, ReadLevel,
     Reconfigure, Rejection, Replica, Status, Synced, Value,
 };
+use paxos_net::NodeStatus;
 use paxos_net::authority::Authority;
 use paxos_net::certs::Leaf;
 use paxos_net::client::{Client, ClientConfig};
@@ -150,7 +151,7 @@ impl Stub {
     fn answer(&self, identity: &str, call: Call) -> Response {
         match call {
             Call::Ping => Response::Pong,
-            Call::Status => Response::Status(Box::new(NodeReport {
+            Call::Status => Response::Status(Box::new(NodeStatus {
                 node: self.node,
                 address: format!("h{}:1", self.node.0),
                 role: None,
@@ -163,8 +164,9 @@ impl Stub {
                 clock_ms: 0,
                 write_us: 0,
                 creating_snapshot: false,
-                http: None,
+                ..NodeStatus::default()
             })),
+            Call::Details => Response::Details(Box::default()),
             Call::Changes => Response::Changes(Vec::new()),
             Call::Members
             | Call::Reconfigure { .. }

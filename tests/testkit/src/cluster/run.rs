@@ -297,7 +297,7 @@ impl Run<'_> {
 
     async fn check_alarms(&mut self) -> Result<(), Finding> {
         self.pass(COMPARISON_TIME).await?;
-        for (node, details) in self.cluster.admin().map_err(node_finding)?.details().await {
+        for (node, details) in self.cluster.admin().map_err(node_finding)?.statuses().await {
             let details = details.map_err(|error| node_finding(format!("{node}: {error}")))?;
             if let Some(alarm) = details.alarms.first() {
                 return Err(node_finding(alarm.clone()));

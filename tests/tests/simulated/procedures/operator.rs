@@ -251,7 +251,7 @@ impl Operator {
 
     /// How often a node has got a new life.
     pub async fn rejoins_of(&self, node: NodeId) -> u64 {
-        let details = self.admin.details().await.into_values().flatten();
+        let details = self.admin.statuses().await.into_values().flatten();
         let newest = details.filter_map(|details| details.lives.get(&node).copied()).max();
         let lives = std::iter::successors(Some(Life::FIRST), |life| life.next());
         lives.take_while(|life| Some(*life) < newest).count() as u64

@@ -1,7 +1,7 @@
 //! Draws the state of a cluster.
 
 use paxos_net::Symptom;
-use paxos_net::client::{Failover, NodeStatus, Overview};
+use paxos_net::client::{Failover, NodeView, Overview};
 use ratatui::Frame;
 use ratatui::layout::{Constraint, Layout};
 use ratatui::style::{Color, Modifier, Style, Stylize};
@@ -155,7 +155,7 @@ fn fitting_columns(widths: [u16; 10], available: u16) -> Vec<usize> {
     shown
 }
 
-fn cells(node: &NodeStatus, leader: Option<u64>, last: u64, suspects: &[u64]) -> [String; 10] {
+fn cells(node: &NodeView, leader: Option<u64>, last: u64, suspects: &[u64]) -> [String; 10] {
     let number = |slot: Option<u64>| slot.map_or(String::new(), grouped);
     let millis = |micros: u64| match micros {
         0 => String::new(),
@@ -186,7 +186,7 @@ fn short_slot(slot: u64) -> String {
 }
 
 /// One character for each of the last slots of the cluster: applied, chosen or missing.
-fn slots(node: &NodeStatus, last: u64) -> String {
+fn slots(node: &NodeView, last: u64) -> String {
     let (Some(applied), Some(chosen)) = (node.applied, node.chosen) else { return String::new() };
     let first = (last + 1).saturating_sub(SLOTS_SHOWN).max(1);
     let character = |slot| match slot {
@@ -205,7 +205,7 @@ mod tests {
     use ratatui::backend::TestBackend;
 
     fn drawn(width: u16, height: u16, first: u64) -> String {
-        let node = |node, up, applied: u64| NodeStatus {
+        let node = |node, up, applied: u64| NodeView {
             node,
             up,
             state: if up { "voter" } else { "down" },
@@ -213,7 +213,7 @@ mod tests {
             applied: up.then_some(first + applied),
             ballot: (first > 0).then(|| "1234.n2.567".to_owned()),
             write_us: first.min(1_234_560),
-            ..NodeStatus::default()
+            ..NodeView::default()
         };
         let nodes = vec![node(1, true, 18), node(2, true, 20), node(3, false, 0)];
         let mut failover = Failover::default();

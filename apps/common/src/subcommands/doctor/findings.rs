@@ -6,8 +6,8 @@ use std::fmt;
 use paxos_actors::internal::LOST_DATA_ADVICE;
 use paxos_core::encoding::marks::printable;
 use paxos_core::{Membership, NodeId};
+use paxos_net::NodeStatus;
 use paxos_net::client::ClientError;
-use paxos_net::protocol::NodeReport;
 use paxos_net::wire::PeerList;
 use paxos_net::{HealthFinding, Symptom};
 use serde::Serialize;
@@ -51,7 +51,7 @@ pub(super) struct Problem {
 pub(super) struct Answer {
     pub asked_ms: u64,
     pub answered_ms: u64,
-    pub report: Result<NodeReport, ClientError>,
+    pub report: Result<NodeStatus, ClientError>,
 }
 
 impl Problem {
@@ -121,7 +121,7 @@ impl Answer {
 
     /// How many milliseconds the clock of the node is ahead of this machine. The answer took some
     /// time, so small differences count as 0.
-    fn clock_ahead_ms(&self, report: &NodeReport) -> i64 {
+    fn clock_ahead_ms(&self, report: &NodeStatus) -> i64 {
         let clock = report.clock_ms;
         clock as i64 - clock.clamp(self.asked_ms, self.answered_ms) as i64
     }
@@ -166,7 +166,7 @@ fn wrong_clocks(answers: &BTreeMap<NodeId, Answer>) -> Vec<Problem> {
 }
 
 /// The programs that support only an older version of the service than others.
-fn old_programs<'a>(reports: impl Iterator<Item = &'a NodeReport>) -> Vec<Problem> {
+fn old_programs<'a>(reports: impl Iterator<Item = &'a NodeStatus>) -> Vec<Problem> {
     let versions: Vec<_> = reports.map(|report| (report.service_version, report.node)).collect();
     let Some((newest, newest_node)) = versions.iter().max().copied() else { return Vec::new() };
     let old = versions.into_iter().filter(|(version, _)| *version < newest);
@@ -182,7 +182,7 @@ fn old_programs<'a>(reports: impl Iterator<Item = &'a NodeReport>) -> Vec<Proble
 }
 
 /// The problem that some nodes have an old `ca.pem`, and may accept revoked certificates.
-fn different_trust<'a>(reports: impl Iterator<Item = &'a NodeReport>) -> Option<Problem> {
+fn different_trust<'a>(reports: impl Iterator<Item = &'a NodeStatus>) -> Option<Problem> {
     let mut nodes = BTreeMap::<_, Vec<String>>::new();
     for report in reports {
         nodes.entry(&report.certificate.trust).or_default().push(report.node.0.to_string());
@@ -195,7 +195,7 @@ fn different_trust<'a>(reports: impl Iterator<Item = &'a NodeReport>) -> Option<
     (groups.len() > 1).then(|| Problem::new(Check::Certificate, None, text))
 }
 
-fn moved(report: &NodeReport, membership: &Membership) -> Option<Problem> {
+fn moved(report: &NodeStatus, membership: &Membership) -> Option<Problem> {
     let node = report.node.0;
     let now = &report.address;
     let before = &membership.members.get(&report.node)?.address;

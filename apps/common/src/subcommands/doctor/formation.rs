@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use paxos_core::internal::is_forming;
 use paxos_core::{MemberRole, Membership, NodeId};
-use paxos_net::NodeDetails;
+use paxos_net::NodeStatus;
 use paxos_net::internal::{ClusterSearch, PeerAnswer, PeerAnswers};
 use paxos_net::wire::PeerList;
 
@@ -36,7 +36,7 @@ pub(super) fn several_clusters(search: &ClusterSearch) -> Vec<Problem> {
 /// in the list of this command.
 pub(super) fn advice(
     membership: &Membership,
-    details: &BTreeMap<NodeId, NodeDetails>,
+    details: &BTreeMap<NodeId, NodeStatus>,
     answers: &PeerAnswers,
 ) -> Vec<String> {
     let mut lines = Vec::new();
@@ -78,7 +78,7 @@ pub(super) fn advice(
 }
 
 /// The nodes with each list.
-fn lists(details: &BTreeMap<NodeId, NodeDetails>) -> BTreeMap<&PeerList, Vec<NodeId>> {
+fn lists(details: &BTreeMap<NodeId, NodeStatus>) -> BTreeMap<&PeerList, Vec<NodeId>> {
     let mut lists = BTreeMap::<_, Vec<_>>::new();
     for (node, details) in details {
         if let Some(formation) = &details.formation {

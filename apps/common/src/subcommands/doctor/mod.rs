@@ -231,7 +231,7 @@ impl DoctorCommand {
             }
             let (by_node, health, changes) =
                 tokio::join!(ask_all(client, nodes), client.health(), client.changes());
-            let versions = ClusterVersions(health.details.clone());
+            let versions = ClusterVersions::in_health(&health);
             Ok(Answers { by_node, membership, health, versions, changes, round_trip })
         })
     }

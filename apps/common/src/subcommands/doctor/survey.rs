@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use paxos_core::{Ballot, LinkMeasurement, Measurements, Membership, NodeId, RoleKind};
 use paxos_net::NetworkDetails;
-use paxos_net::protocol::{ChangeRecord, LinkReport, NodeReport};
+use paxos_net::NodeStatus;
+use paxos_net::protocol::{ChangeRecord, LinkReport};
 
 /// The nodes that have answered, and the newest membership.
 pub(super) struct ClusterSurvey {
@@ -27,7 +28,7 @@ pub(super) struct SurveyedNode {
 }
 
 impl SurveyedNode {
-    pub(super) fn new(report: &NodeReport, network: NetworkDetails) -> Self {
+    pub(super) fn new(report: &NodeStatus, network: NetworkDetails) -> Self {
         let local = report.links.iter().filter(|(_, link)| is_loopback(link));
         SurveyedNode {
             network,

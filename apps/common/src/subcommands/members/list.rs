@@ -74,7 +74,7 @@ pub(super) fn run(common: &Common, output: &Output) -> anyhow::Result<Exit> {
 
 /// The lease of the node that has applied the most slots.
 async fn unconfirmed_lease(client: &Client) -> Option<Duration> {
-    let networks = client.details().await.into_values().filter_map(|details| details.ok()?.network);
+    let networks = client.statuses().await.into_values().flatten().map(|status| status.network);
     networks.max_by_key(|network| network.lease_next)?.lease
 }
 

@@ -19,7 +19,7 @@ pub(crate) struct LeaderEvidence {
     pub(crate) heartbeats: BTreeMap<NodeId, Heartbeat>,
     /// The last answer of each node in the survey of links, including that of this node.
     pub(crate) answers: BTreeMap<NodeId, SurveyAnswer>,
-    /// See [`NodeDetails::pace`](paxos_net::NodeDetails::pace).
+    /// See [`NodeStatus::pace`](paxos_net::NodeStatus::pace).
     pub(crate) pace: Duration,
     /// The time for a message to the farthest peer, and for its next heartbeat.
     pub(crate) report_time: Duration,

@@ -1,4 +1,4 @@
-//! What a node reports in [JSON frames](crate::wire::call_frames). These types can gain a field with
+//! What a node reports about itself. These types travel as JSON, so they can gain a field with
 //! `#[serde(default)]` at any time.
 
 use std::collections::BTreeMap;
@@ -7,16 +7,18 @@ use std::time::{Duration, SystemTime};
 
 use paxos_core::internal::CommandPlace;
 use paxos_core::{
-    ElectionOptions, FrameworkVersion, KeyUsage, Life, Measurements, NodeId, Slot, Time,
+    ElectionOptions, FrameworkVersion, KeyUsage, Life, Measurements, MemberRole, NodeId, RoleKind,
+    Slot, Status, Time,
 };
 use serde::{Deserialize, Serialize};
 
+use crate::pki::credentials::CertificateReport;
 use crate::pki::validity::Validity;
 use crate::wire::backup::BackupCondition;
 use crate::wire::discovery::PeerDetails;
 use crate::wire::drops::DroppedCommands;
 use crate::wire::finding::HealthFinding;
-use crate::wire::protocol::reports::NodeReport;
+use crate::wire::protocol::reports::LinkReport;
 
 /// Heartbeats that a node has received from its peers. A node records them only while a client asks
 /// for them at least every 10 s, and keeps the last 4,096.
@@ -53,10 +55,48 @@ pub struct ReceivedHeartbeat {
     pub timeout: Duration,
 }
 
-/// What a node reports in addition to its [`NodeReport`].
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
-pub struct NodeDetails {
+/// What a node reports about itself.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NodeStatus {
+    /// The node.
+    #[serde(skip)]
+    pub node: NodeId,
+    /// Its address in the membership.
+    #[serde(skip)]
+    pub address: String,
+    /// Its role in the newest membership that it knows; `None`: not a member.
+    #[serde(skip)]
+    pub role: Option<MemberRole>,
+    /// The roles that its process hosts.
+    #[serde(skip)]
+    pub hosts: Vec<RoleKind>,
+    /// The status that its roles report.
+    #[serde(skip)]
+    pub status: Status,
+    /// The first slot that its state machine has not applied.
+    #[serde(skip)]
+    pub next: Slot,
+    /// Its links to the other nodes.
+    #[serde(skip)]
+    pub links: BTreeMap<NodeId, LinkReport>,
+    /// Its certificate.
+    #[serde(skip)]
+    pub certificate: CertificateReport,
+    /// The highest version of the service that its program supports.
+    #[serde(skip)]
+    pub service_version: u32,
+    /// The time of its clock, in milliseconds since 1970.
+    #[serde(skip)]
+    pub clock_ms: u64,
+    /// The average time of the writes to its log within the last minute, in microseconds.
+    #[serde(skip)]
+    pub write_us: u64,
+    /// Whether it is creating a snapshot.
+    #[serde(skip)]
+    pub creating_snapshot: bool,
+    /// The URL of its HTTP server, if it has one.
+    #[serde(skip)]
+    pub http: Option<String>,
     /// Its versions.
     pub versions: Versions,
     /// Whether its settings keep the cluster from switching to the version of its program.
@@ -66,9 +106,9 @@ pub struct NodeDetails {
     /// The alarms about its replica, as text.
     #[serde(default)]
     pub alarms: Vec<String>,
-    /// Its view of the network; `None` if its program does not measure it.
-    #[serde(default)]
-    pub network: Option<Box<NetworkDetails>>,
+    /// Its view of the network.
+    #[serde(default, with = "null_if_default")]
+    pub network: NetworkDetails,
     /// Its idempotency keys, up to a second ago; `None` on a witness. The limits in it reflect the
     /// slots below [`NetworkDetails::lease_next`].
     #[serde(default)]
@@ -86,16 +126,16 @@ pub struct NodeDetails {
     /// The peers whose last attempt to connect it has refused, with its reasons.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub refuses: BTreeMap<NodeId, String>,
-    /// Its own life; `None` before release 0.4.0.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub life: Option<Life>,
+    /// Its own life.
+    #[serde(default)]
+    pub life: Life,
     /// The lives of the members that have rejoined, in the newest membership that it knows.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub lives: BTreeMap<NodeId, Life>,
-    /// The time in which it expects a slot to be chosen, and then reported in a heartbeat; `None`
-    /// before release 0.4.0. Use it for time limits, never for safety.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub pace: Option<Duration>,
+    /// The time in which it expects a slot to be chosen, and then reported in a heartbeat. Use it
+    /// for time limits, never for safety.
+    #[serde(default)]
+    pub pace: Duration,
     /// The continuous backups that it knows, by their numbers.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub backups: BTreeMap<u64, BackupCondition>,
@@ -103,18 +143,15 @@ pub struct NodeDetails {
     #[serde(default, skip_serializing_if = "DroppedCommands::is_empty")]
     pub drops: DroppedCommands,
     /// The command in which it has failed, while it waits for the verdict.
-    #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub held_command: Option<CommandPlace>,
     /// The time since it has last waited for a verdict; `None` if it has not done so in this run.
-    #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub since_hold: Option<Duration>,
-    /// The time since its start; `None` before release 0.5.0.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub uptime: Option<Duration>,
-    /// The validity of its certificate, followed by those of its authorities; empty before release
-    /// 0.5.0.
+    /// The time since its start.
+    #[serde(default)]
+    pub uptime: Duration,
+    /// The validity of its certificate, followed by those of its authorities.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub validities: Vec<Validity>,
     /// `None` if it has started from a cluster file.
@@ -157,41 +194,31 @@ pub struct NetworkDetails {
     pub settings: BTreeMap<String, String>,
 }
 
-impl NodeDetails {
-    /// The details of a node that holds no upgrade, and that no peer refuses.
-    pub fn new(versions: Versions) -> Self {
-        NodeDetails {
-            versions,
-            holds_upgrade: false,
-            refused_by: BTreeMap::new(),
-            alarms: Vec::new(),
-            network: None,
-            keys: None,
-            commands: None,
-            elects_after: None,
-            findings: Vec::new(),
-            refuses: BTreeMap::new(),
-            life: None,
-            lives: BTreeMap::new(),
-            pace: None,
-            backups: BTreeMap::new(),
-            drops: DroppedCommands::default(),
-            held_command: None,
-            since_hold: None,
-            uptime: None,
-            validities: Vec::new(),
-            formation: None,
-        }
+impl NodeStatus {
+    /// Says when the certificate of the node or one of its authorities expires, if it is near its
+    /// end.
+    pub fn certificate_warning(&self, now: SystemTime) -> Option<String> {
+        Validity::most_urgent(&self.validities, now).map(|(_, text)| text)
+    }
+}
+
+/// The protocol has `null` for a network that is not measured.
+mod null_if_default {
+    use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+    use super::NetworkDetails;
+
+    pub(super) fn serialize<S: Serializer>(
+        network: &NetworkDetails,
+        to: S,
+    ) -> Result<S::Ok, S::Error> {
+        (*network != NetworkDetails::default()).then_some(network).serialize(to)
     }
 
-    /// Says when the certificate of the node or one of its authorities expires, if it is
-    /// [near its end](Validity::warns_from_s). A node of an older release reports no lifetime, so
-    /// its warnings begin 60 days before the end.
-    pub fn certificate_warning(&self, report: &NodeReport, now: SystemTime) -> Option<String> {
-        if self.validities.is_empty() {
-            return report.certificate.warning(now);
-        }
-        Validity::most_urgent(&self.validities, now).map(|(_, text)| text)
+    pub(super) fn deserialize<'de, D: Deserializer<'de>>(
+        from: D,
+    ) -> Result<NetworkDetails, D::Error> {
+        Option::deserialize(from).map(Option::unwrap_or_default)
     }
 }
 
@@ -225,6 +252,12 @@ impl Versions {
             framework,
             cluster_framework: framework,
         }
+    }
+}
+
+impl Default for Versions {
+    fn default() -> Self {
+        Self::of_this_program(1)
     }
 }
 
