@@ -1,5 +1,6 @@
 //! Items that only the crates of this workspace need. They can change in any release.
 
+pub use crate::base::text::without_bom;
 pub use crate::cluster::evidence::{ClusterEvidence, NodeCondition};
 pub use crate::cluster::formation::{
     FoundingRounds, formed_membership, founding_membership, is_forming, refuses_clients,

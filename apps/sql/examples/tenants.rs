@@ -5,6 +5,7 @@
 use std::process::ExitCode;
 use std::time::Duration;
 
+use data_encoding::HEXLOWER;
 use paxos_actors::http::{HttpLogin, LoginResult, Method, web};
 use paxos_actors::{Access, AccessContext, ClientOf, Context, OnDisk, ServiceRefusal};
 use paxos_sqlite::{QueryContext, SqlReader, SqlService, SqlStore, SqlTransaction, params};
@@ -120,7 +121,7 @@ async fn purge_expired_notes(client: ClientOf<Service>, _fence: u64) {
 }
 
 fn sha256(token: &str) -> String {
-    digest(&SHA256, token.as_bytes()).as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
+    HEXLOWER.encode(digest(&SHA256, token.as_bytes()).as_ref())
 }
 
 async fn tenant_of(login: &HttpLogin<'_>, client: ClientOf<Service>) -> LoginResult {

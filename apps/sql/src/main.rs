@@ -7,6 +7,7 @@ use std::process::ExitCode;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use clap::{Args, Subcommand};
+use data_encoding::HEXLOWER;
 use paxos_actors::client::ClientError;
 use paxos_actors::{ClientOf, OnDisk};
 use paxos_app::Program;
@@ -14,6 +15,7 @@ use paxos_app::escape::escape_text;
 use paxos_app::exit::{Exit, Fault};
 use paxos_app::options::{Common, ReadOption, print_read};
 use paxos_app::output::Output;
+use paxos_core::internal::without_bom;
 use paxos_sqlite::SqlStore;
 use sql::{SqlCommand, SqlQuery, SqlText, SqlValue};
 
@@ -79,7 +81,7 @@ struct Parameter {
 impl StatementArguments {
     fn sql(&self) -> io::Result<String> {
         match self.text.as_str() {
-            "-" => Ok(io::read_to_string(io::stdin())?.trim_start_matches('\u{feff}').to_owned()),
+            "-" => Ok(without_bom(io::read_to_string(io::stdin())?.as_str()).to_owned()),
             text => Ok(text.to_owned()),
         }
     }
@@ -173,8 +175,7 @@ fn cell(value: &SqlValue) -> String {
         SqlValue::Blob { blob: base64 } | SqlValue::RawText { raw_text: base64 }
             if let Ok(bytes) = BASE64_STANDARD.decode(base64) =>
         {
-            let digits: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
-            format!(r"\x{digits}")
+            format!(r"\x{}", HEXLOWER.encode(&bytes))
         }
         other => escaped(&other.to_string()),
     }

@@ -27,6 +27,7 @@ use actix_web::http::{Method, StatusCode};
 use actix_web::rt::net::TcpStream;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
+use data_encoding::HEXLOWER;
 use futures_util::FutureExt;
 use paxos_net::https::{HttpsCertificate, HttpsClient};
 use paxos_net::{Client, IdentityRole};
@@ -90,7 +91,7 @@ impl HttpAccess {
         }
         let mut random = [0; 16];
         getrandom::fill(&mut random).map_err(|error| error.to_string())?;
-        let page_token = random.iter().map(|byte| format!("{byte:02x}")).collect();
+        let page_token = HEXLOWER.encode(&random);
         let open_to = if is_required || !is_local || authenticate.is_some() {
             OpenTo::Nobody
         } else if settings.http_requires_token == Some(false) {

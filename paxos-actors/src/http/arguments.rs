@@ -9,6 +9,7 @@ use actix_web::http::{Method, StatusCode};
 use actix_web::web::Data;
 use actix_web::{FromRequest, HttpMessage, HttpRequest};
 use bytes::Bytes;
+use paxos_core::internal::without_bom;
 use percent_encoding::percent_decode_str;
 use serde::de::{DeserializeOwned, Deserializer};
 
@@ -199,7 +200,7 @@ fn json_of(request: &HttpRequest) -> Result<Bytes, HttpError> {
         let why = "is not supported: send plain JSON";
         return Err(HttpError::about_header(status, CONTENT_ENCODING.as_str(), why));
     }
-    let json = body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&body);
+    let json = without_bom(&body[..]);
     if json.is_empty() || json.trim_ascii() == b"{}" {
         return Ok(Bytes::from_static(b"{}"));
     }

@@ -6,6 +6,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use parking_lot::RwLock;
+use paxos_core::internal::without_bom;
 use paxos_net::internal::{PrivateFileError, open_private};
 
 use super::response_headers::AcceptedSchemes;
@@ -182,7 +183,7 @@ fn read(path: &Path) -> Result<Option<StoredToken>, String> {
 
 /// `None` if the text is too short or too long.
 fn parse(text: &str) -> Option<StoredToken> {
-    let text = text.trim_start_matches('\u{feff}').trim();
+    let text = without_bom(text).trim();
     let has_valid_length = (TOKEN_MIN..=TOKEN_MAX).contains(&text.len());
     has_valid_length.then(|| StoredToken::new(text.to_owned()))
 }

@@ -8,6 +8,7 @@ use std::fmt;
 use std::hash::Hasher;
 use std::sync::{Arc, OnceLock};
 
+use data_encoding::HEXLOWER;
 use paxos_core::{ClusterId, NodeId};
 use serde::{Deserialize, Serialize};
 use twox_hash::XxHash3_64;
@@ -138,8 +139,7 @@ impl fmt::Debug for RunningHash {
 
 impl From<ChecksumSecret> for String {
     fn from(secret: ChecksumSecret) -> Self {
-        let digits = secret.0.into_iter().flat_map(|byte| [byte >> 4, byte & 15]);
-        digits.filter_map(|digit| char::from_digit(digit.into(), 16)).collect()
+        HEXLOWER.encode(&secret.0)
     }
 }
 
@@ -147,9 +147,9 @@ impl TryFrom<String> for ChecksumSecret {
     type Error = &'static str;
 
     fn try_from(text: String) -> Result<Self, Self::Error> {
-        let byte = |at: usize| u8::from_str_radix(text.get(at..at + 2)?, 16).ok();
-        let bytes: Option<Vec<u8>> = (0..text.len()).step_by(2).map(byte).collect();
-        bytes
+        HEXLOWER
+            .decode(text.as_bytes())
+            .ok()
             .and_then(|bytes| bytes.try_into().ok())
             .map(ChecksumSecret)
             .ok_or("its secret is invalid")

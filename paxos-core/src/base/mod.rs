@@ -6,6 +6,7 @@ pub(crate) mod life;
 pub mod payload;
 pub mod random;
 mod rules;
+pub(crate) mod text;
 pub(crate) mod version;
 
 pub use life::Life;

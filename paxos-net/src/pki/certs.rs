@@ -5,9 +5,10 @@ use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
+use paxos_core::internal::without_bom;
 use thiserror::Error;
 
-use crate::pki::credentials::{self, Serial, without_bom};
+use crate::pki::credentials::{self, Serial};
 use crate::pki::git_ignore::{GIT_IGNORE, KEY_PATTERNS, keep_out_of_git};
 use crate::pki::host_name::FURTHER_NAMES_MAX;
 
@@ -111,7 +112,7 @@ pub(crate) fn create_folder(path: &Path) -> Result<(), CertsError> {
 }
 
 pub(crate) fn read(path: &Path) -> Result<String, CertsError> {
-    let text = fs::read_to_string(path).map(without_bom);
+    let text = fs::read_to_string(path).map(|text| without_bom(text.as_str()).to_owned());
     text.map_err(|error| CertsError::Io { path: path.to_owned(), error })
 }
 

@@ -8,6 +8,8 @@ use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use data_encoding::{HEXLOWER, HEXLOWER_PERMISSIVE};
+use paxos_core::internal::without_bom;
 use ring::digest::{SHA256, digest};
 use rustls::crypto::CryptoProvider;
 use rustls::sign::CertifiedKey;
@@ -102,7 +104,7 @@ impl Serial {
 
 impl fmt::Display for Serial {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
+        f.write_str(&HEXLOWER.encode(&self.0))
     }
 }
 
@@ -125,14 +127,8 @@ impl FromStr for Serial {
     type Err = NotASerial;
 
     fn from_str(text: &str) -> Result<Self, NotASerial> {
-        let digits: Option<Vec<_>> = text.chars().map(|digit| digit.to_digit(16)).collect();
-        match digits {
-            Some(digits)
-                if (1..=2 * Self::BYTES_MAX).contains(&digits.len())
-                    && digits.len().is_multiple_of(2) =>
-            {
-                Ok(Serial(digits.chunks(2).map(|pair| (pair[0] << 4 | pair[1]) as u8).collect()))
-            }
+        match HEXLOWER_PERMISSIVE.decode(text.as_bytes()) {
+            Ok(bytes) if (1..=Self::BYTES_MAX).contains(&bytes.len()) => Ok(Serial(bytes)),
             _ => Err(NotASerial),
         }
     }
@@ -409,7 +405,7 @@ pub(crate) fn certificates(
 }
 
 fn read(path: &Path) -> Result<String, CredentialsError> {
-    let text = fs::read_to_string(path).map(without_bom);
+    let text = fs::read_to_string(path).map(|text| without_bom(text.as_str()).to_owned());
     text.map_err(|error| CredentialsError::Io { path: path.to_owned(), error })
 }
 
@@ -417,15 +413,10 @@ fn read(path: &Path) -> Result<String, CredentialsError> {
 pub(super) fn read_key(path: &Path) -> Result<String, CredentialsError> {
     let text = open_private(path).and_then(|file| Ok(io::read_to_string(file)?));
     let path = path.to_owned();
-    text.map(without_bom).map_err(|error| match error {
+    text.map(|text| without_bom(text.as_str()).to_owned()).map_err(|error| match error {
         PrivateFileError::Io(error) => CredentialsError::Io { path, error },
         PrivateFileError::Exposed(mode) => CredentialsError::Exposed { path, mode },
     })
-}
-
-/// Editors on Windows put a byte order mark before the first line of a PEM file.
-pub(crate) fn without_bom(text: String) -> String {
-    text.strip_prefix('\u{feff}').map(str::to_owned).unwrap_or(text)
 }
 
 /// The other provider of rustls needs a large C library, and a much longer build.

@@ -11,6 +11,7 @@ use crate::pki::credentials::{self, Credentials, Serial};
 use crate::pki::identity::{ANY_CLUSTER, Identity};
 use crate::pki::secret_authority::{SecretAuthority, SecretBytes};
 use crate::pki::variables::{VariableError, Variables, clean, items};
+use data_encoding::HEXLOWER_PERMISSIVE;
 
 /// A rotation needs two.
 const SECRETS_MAX: usize = 4;
@@ -112,14 +113,12 @@ impl fmt::Debug for ClusterSecret {
 
 /// A node shows its certificate to every caller, which can then test guesses against it offline.
 fn bytes_of(digits: &str) -> Result<SecretBytes, String> {
-    let digits: Option<Vec<_>> = digits.chars().map(|digit| digit.to_digit(16)).collect();
-    let Some(digits) = digits.filter(|digits| digits.len() == 2 * size_of::<SecretBytes>()) else {
+    let decoded = HEXLOWER_PERMISSIVE.decode(digits.as_bytes()).ok();
+    let Some(bytes) = decoded.and_then(|bytes| SecretBytes::try_from(bytes).ok()) else {
         return Err(format!(
             "a secret has 64 hexadecimal digits, without quotes. For a new cluster, {HOW_TO_CREATE}"
         ));
     };
-    let bytes: SecretBytes =
-        std::array::from_fn(|at| (digits[2 * at] << 4 | digits[2 * at + 1]) as u8);
     if BTreeSet::from(bytes).len() < DIFFERENT_BYTES_MIN {
         return Err(format!("this secret is not random, so others can guess it: {HOW_TO_CREATE}"));
     }

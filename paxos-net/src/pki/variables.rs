@@ -10,6 +10,7 @@ use std::path::Path;
 use std::str::FromStr;
 
 use parking_lot::Mutex;
+use paxos_core::internal::without_bom;
 use thiserror::Error;
 
 use crate::pki::private_file::{PrivateFileError, open_private};
@@ -249,9 +250,9 @@ pub(crate) fn items(text: &str) -> impl Iterator<Item = &str> {
     text.split(|sign: char| sign == ',' || sign.is_whitespace()).filter(|item| !item.is_empty())
 }
 
-/// A text without white space and byte order marks around it.
+/// A text without a byte order mark, and without white space around it.
 pub(crate) fn clean(text: &str) -> &str {
-    text.trim_matches(|sign: char| sign.is_whitespace() || sign == '\u{feff}')
+    without_bom(text.trim_start()).trim()
 }
 
 /// The name of a linked container, if this variable has its address. Docker and Kubernetes set

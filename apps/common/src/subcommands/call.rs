@@ -4,6 +4,7 @@ use std::io::{self, Read as _};
 
 use clap::Args;
 use paxos_actors::http::{BODY_MAX, parse_json, to_json};
+use paxos_core::internal::without_bom;
 use paxos_core::{IdempotencyKey, StateMachine};
 use paxos_net::ClientError;
 use paxos_net::internal::execute_keyed;
@@ -172,7 +173,7 @@ fn read(argument: &str) -> Result<String, Fault> {
     if text.len() > BODY_MAX {
         return Err(Fault::usage(format!("stdin has more than {BODY_MAX} bytes")));
     }
-    Ok(text.trim_start_matches('\u{feff}').to_owned())
+    Ok(without_bom(text.as_str()).to_owned())
 }
 
 /// An unknown field is an error: it may be a misspelt condition.

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use paxos_core::NodeId;
+use paxos_core::internal::without_bom;
 use paxos_virtual::{LinkProfile, Noise};
 use serde::Deserialize;
 use toml::Spanned;
@@ -31,7 +32,7 @@ struct Section {
 
 /// Reads a file. `nodes` is the value of `--nodes`. An error begins with its line.
 pub fn parse(name: &str, text: &str, nodes: Option<u64>) -> Result<NetworkModel, String> {
-    let text = text.trim_start_matches('\u{feff}');
+    let text = without_bom(text);
     read(name, text, nodes).map_err(|(span, what)| {
         let line = 1 + text.bytes().take(span.start).filter(|byte| *byte == b'\n').count();
         format!("line {line}: {}", what.chars().take(300).collect::<String>())

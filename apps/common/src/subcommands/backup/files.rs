@@ -7,6 +7,7 @@ use std::path::Path;
 
 use paxos_actors::internal::{BackupManifest, Spool};
 use paxos_actors::log::{SnapshotContent, Snapshots};
+use paxos_core::internal::without_bom;
 use paxos_core::service::replica::LogCursor;
 use paxos_core::{ClusterId, Slot};
 
@@ -64,7 +65,7 @@ impl<R: Read> Read for Counted<'_, R> {
 }
 
 pub(super) fn parse_manifest(path: &Path, text: &[u8]) -> Result<BackupManifest, Fault> {
-    let text = text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(text);
+    let text = without_bom(text);
     // A newer release may have other fields, so the version comes first.
     let json: serde_json::Value = serde_json::from_slice(text).unwrap_or_default();
     if let Some(version) =

@@ -8,6 +8,7 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use paxos_core::internal::without_bom;
 use paxos_core::service::replica::LogCursor;
 use paxos_core::{ClusterId, Slot};
 use serde::{Deserialize, Serialize};
@@ -66,7 +67,7 @@ impl FolderLabel {
             ),
             _ => unusable(format!("cannot be read: {error}")),
         })?;
-        let text = text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&text);
+        let text = without_bom(text.as_slice());
         let json: serde_json::Value = serde_json::from_slice(text).unwrap_or_default();
         if let Some(version) = json["version"].as_u64().filter(|version| *version > VERSION) {
             return Err(unusable(format!("has version {version}: use a newer program")));

@@ -138,6 +138,15 @@ fn encodings_line_ends_and_decimal_commas_change_nothing() {
 }
 
 #[test]
+fn utf_16_without_a_byte_order_mark_is_refused_with_the_remedy() {
+    for unit in [u16::to_le_bytes, u16::to_be_bytes] {
+        let bytes: Vec<_> = PING.encode_utf16().flat_map(unit).collect();
+        let error = Trace::parse(&bytes, None).unwrap_err().to_string();
+        assert!(error.contains("save it as UTF-8"), "{error}");
+    }
+}
+
+#[test]
 fn stamps_give_the_times_and_a_clock_that_is_set_back_begins_a_series() {
     let stamped = |stamps: [&str; 5]| {
         let lines = replies(1..=5);

@@ -94,7 +94,7 @@ proptest! {
             assert_reads(text.as_bytes(), &requests);
             let text = text.replace('\n', "\r\n");
             let utf16: Vec<_> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
-            assert_reads(&utf16, &requests);
+            assert_reads(&[&[0xff, 0xfe], &utf16[..]].concat(), &requests);
             let in_code_page =
                 |letter: char| if letter.is_ascii() { letter as u8 } else { letter as u8 | 0x80 };
             assert_reads(&Vec::from_iter(text.chars().map(in_code_page)), &requests);
