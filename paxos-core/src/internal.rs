@@ -18,31 +18,22 @@ pub use crate::protocol::lineage::Descent;
 pub use crate::protocol::link_survey::{SurveyAnswer, SurveyRound};
 pub use crate::protocol::log_page::{LoggedPage, value_of};
 pub use crate::protocol::logged_slots::{LoggedSlots, memory_of};
-pub use crate::protocol::record::{evict_recovered, is_evicted};
 pub use crate::protocol::vote_fetch::VoteFetch;
-pub use crate::roles::acceptor::limit_votes;
 pub use crate::roles::assembly::RoleAssembly;
-pub use crate::roles::learner::{pass_logged, untrimmed_slots};
 pub use crate::service::command_basis::CommandBasis;
 pub use crate::service::drop_history::{DropHistory, DropRecord};
 pub use crate::service::event_buffer::rewind_events;
 pub use crate::service::key_use::KeyUse;
 pub use crate::service::read_memo::{ReadMemo, RecordedRead, detach_memos};
 pub use crate::service::replica::conversion::change_service;
-pub use crate::service::replica::cursor::{LogClocks, service_version_at};
-pub use crate::service::replica::dropping::{
-    CommandWatch, apply_watched, drop_history, drops_in_snapshot, plan_drops,
-};
+pub use crate::service::replica::cursor::LogClocks;
+pub use crate::service::replica::dropping::{CommandWatch, drops_in_snapshot};
 pub use crate::service::replica::history_mark::HistoryMark;
 pub use crate::service::replica::keys::is_key_lookup;
 pub use crate::service::replica::overdue::OverdueTimer;
-pub use crate::service::replica::streams::{
-    SnapshotEncoder, SnapshotSource, read_snapshot, replace_state, write_state,
-};
-pub use crate::service::replica::types::{adds_to_snapshot, command_variants};
+pub use crate::service::replica::streams::{SnapshotEncoder, SnapshotSource, read_snapshot};
+pub use crate::service::replica::types::command_variants;
 pub use crate::service::replica::value_hash::hashed_form;
-pub use crate::service::snapshot_schedule::evict_scheduled;
 pub use crate::service::state_stream::read_state;
 pub use crate::upkeep::condition::BLOCKED_AFTER;
 pub use crate::upkeep::status::DateError;
-pub use crate::upkeep::status::drop_status;

@@ -1,7 +1,7 @@
 //! Items that only the crates of this workspace need. They can change in any release.
 
 use crate::Endpoint;
-pub use crate::client::backup::{add_member_addresses, compare_history, forget_backups};
+pub use crate::client::backup::{add_member_addresses, forget_backups};
 pub use crate::client::basis::SharedBasis;
 pub use crate::client::cluster_search::{ClusterSearch, SeveralClusters};
 pub use crate::client::discovery::{
@@ -14,7 +14,6 @@ pub use crate::client::health::backups::{BACKUP_LAG_MAX, CLOCK_TOLERANCE};
 pub use crate::client::health::{has_small_mtu, shortfall_of_running};
 pub use crate::client::pace::measured_timeout;
 pub use crate::client::typed::execute_keyed;
-pub use crate::endpoint::dial::link::end_former_lives;
 pub use crate::endpoint::incoming_order::IncomingOrder;
 pub use crate::endpoint::state::socket::EndpointSocket;
 pub use crate::endpoint::waiting::{MemberDial, MemberDials, WaitingAnswer, WaitingEndpoint};

@@ -22,7 +22,6 @@ use paxos_core::{DiskCondition, Envelope, LocalMessage, Message, Record, Synced}
 use self::promises::PromiseReads;
 use self::queue::{Job, Queue, SyncGroup};
 use self::reads::SegmentReads;
-use crate::log::writer::evicted_log;
 use crate::log::{DirectoryLock, DiskSpace, Log, LogError};
 use crate::runtime::admission::LogCapacity;
 use crate::runtime::backups::StoreBackups;
@@ -126,7 +125,7 @@ impl LogActor {
         let has_thread = matches!(writes, Writes::Thread);
         let reads = log.chosen_reader().map(|disk| SegmentReads::new(disk, has_thread, &router));
         let reads = reads.transpose()?;
-        let promises = evicted_log(&log).map(|log| PromiseReads::new(log, has_thread, &router));
+        let promises = log.evicted_log().map(|log| PromiseReads::new(log, has_thread, &router));
         let promises = promises.transpose()?;
         let mut queue = Queue::new(log, router.clone(), progress.done.clone());
         let writer = match writes {

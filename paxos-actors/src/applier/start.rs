@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use paxos_core::internal::{GateOptions, is_evicted};
+use paxos_core::internal::GateOptions;
 use paxos_core::upkeep::{AppliedSlots, UpkeepInput};
 use paxos_core::{
     Effect, EventBufferOptions, ForkCheck, Learner, Recovered, SnapshotSchedule, Time,
@@ -15,7 +15,6 @@ use super::host::{ApplyHost, ApplyOutput};
 use super::slot_runner::SlotRunner;
 use super::watches::{WatchOptions, Watches};
 use super::{Applier, ApplyStep};
-use crate::log::writer::evicted_log;
 use crate::log::{Disk, DiskError, Log, OpenError};
 use crate::runtime::service::{ApplyError, BoxedReplica};
 use crate::runtime::supervision::KeptEvents;
@@ -53,11 +52,11 @@ impl Applier {
         runner.on_state(&*replica)?;
         Ok(Applier {
             runner,
-            held: HeldEffects::new(evicted_log(log)),
+            held: HeldEffects::new(log.evicted_log()),
             queued_bytes: 0,
             fetched: BTreeMap::new(),
             snapshot_schedule,
-            log: evicted_log(log),
+            log: log.evicted_log(),
             watches: Watches::new(WatchOptions::default(), events, replica.next()),
             waiting: BTreeMap::new(),
             advanced: (replica.time(), Time(0)),
@@ -88,7 +87,7 @@ impl Applier {
         recovered: &Recovered,
         forks: &ForkCheck,
     ) -> Result<(), DiskError> {
-        let Some(log) = self.log.as_mut().filter(|_| is_evicted(recovered)) else {
+        let Some(log) = self.log.as_mut().filter(|_| recovered.is_evicted()) else {
             let chosen = learner.chosen(self.replica.next());
             for (slot, value) in chosen.filter(|(slot, _)| forks.replays(*slot)) {
                 self.runner.on_chosen(slot, value)?;

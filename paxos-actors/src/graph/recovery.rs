@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use std::{env, fs};
 
 use parking_lot::Mutex;
-use paxos_core::internal::{GateOptions, is_evicted};
+use paxos_core::internal::GateOptions;
 use paxos_core::{
     Configurations, DivergenceCheck, EventBufferOptions, ForkCheck, HostedRoles, Learner,
     LearnerOptions, LocalMessage, Membership, MembershipStatus, NodeId, Recovered, Slot,
@@ -24,7 +24,7 @@ use crate::applier::start::OpenedGate;
 use crate::config::start_error::StartError;
 use crate::legacy;
 use crate::log::known_commands::KnownCommands;
-use crate::log::writer::{evicted_log, open_log};
+use crate::log::writer::open_log;
 use crate::log::{Disk, Log, OpenError, Snapshots, StateFile};
 use crate::runtime::service::BoxedReplica;
 
@@ -126,7 +126,7 @@ pub(super) fn recover(
         genesis,
         membership,
         recovered,
-        memory_bytes: evicted_log(&log).map(|log| log.memory_bytes()),
+        memory_bytes: log.evicted_log().map(|log| log.memory_bytes()),
         lease: log.lease(),
         next,
         divergence,
@@ -292,7 +292,7 @@ fn restore_newest(
 
 /// The first slot from which the log leads to slot `next` without a gap.
 fn start_of_log(log: &Log, recovered: &Recovered, learner: &Learner, next: Slot) -> Slot {
-    let start = match evicted_log(log).filter(|_| is_evicted(recovered)) {
+    let start = match log.evicted_log().filter(|_| recovered.is_evicted()) {
         Some(log) => log.logged().around(Slot(next.0 - 1)).map(|slots| slots.start),
         None => learner.chosen(Slot::FIRST).next().map(|(slot, _)| slot),
     };

@@ -46,7 +46,6 @@ use crate::actors::snapshot_store::actor::SnapshotStoreActor;
 use crate::actors::state::StoreRules;
 use crate::actors::upkeep::UpkeepActor;
 use crate::config::start_error::StartError;
-use crate::log::writer::evicted_log;
 use crate::log::{OpenError, RetainedLog};
 use crate::runtime::backpressure::Backpressure;
 use crate::runtime::backups::KnownBackups;
@@ -133,7 +132,7 @@ impl Graph {
         }
 
         // Log
-        let log_for_snapshots = evicted_log(&log);
+        let log_for_snapshots = log.evicted_log();
         let log =
             LogActor::new(log, lock, writes, router.clone()).map_err(StartError::no_thread)?;
 

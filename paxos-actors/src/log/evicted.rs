@@ -3,7 +3,7 @@
 use std::io;
 use std::ops::Range;
 
-use paxos_core::internal::{LoggedPage, LoggedSlots, VoteFetch, evict_scheduled, pass_logged};
+use paxos_core::internal::{LoggedPage, LoggedSlots, VoteFetch};
 use paxos_core::{Envelope, Learner, Recovered, Slot, SnapshotSchedule, Value};
 
 use super::checksum::Checksum;
@@ -48,7 +48,7 @@ impl EvictedLog {
 
     /// Removes old values from a schedule. Call it after each slot.
     pub fn evict_from(&self, schedule: &mut SnapshotSchedule) {
-        evict_scheduled(schedule, self.memory_bytes, || self.logged());
+        schedule.evict(self.memory_bytes, || self.logged());
     }
 
     /// A page of a promise that is synced. `None`: the proposer has to ask again, because of a trim
@@ -71,7 +71,7 @@ impl EvictedLog {
     pub fn advance(&mut self, learner: &mut Learner) -> Result<Vec<(Slot, Value)>, DiskError> {
         let values = self.consecutive(learner.next()..Slot(u64::MAX))?;
         for (_, value) in &values {
-            pass_logged(learner, value);
+            learner.pass_logged(value);
         }
         Ok(values)
     }

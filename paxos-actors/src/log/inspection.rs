@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use paxos_core::internal::{GateOptions, evict_recovered};
+use paxos_core::internal::GateOptions;
 use paxos_core::{ClusterId, NodeId, Record, Recovered};
 
 use super::checksum::Checksum;
@@ -65,7 +65,7 @@ impl Inspection {
     pub fn next_segment(&mut self) -> Result<Option<SegmentReport>, OpenError> {
         let report = self.reader.segment(self.disk.as_mut())?;
         if !self.keeps_values {
-            evict_recovered(&mut self.reader.recovered);
+            self.reader.recovered.evict();
         }
         if report.is_none() {
             let options = GateOptions::new(self.identity.node, self.recovered().incarnation);
@@ -110,12 +110,12 @@ impl Inspection {
     pub fn released(&self) -> &[u32] {
         &self.reader.released
     }
-}
 
-/// The same inspection with one segment in memory at a time. Its reports are complete, but
-/// [`Inspection::recovered`] has no votes and no chosen values.
-pub fn without_recovered_values(inspection: Inspection) -> Inspection {
-    Inspection { keeps_values: false, ..inspection }
+    /// The same inspection with one segment in memory at a time. Its reports are complete, but
+    /// [`Inspection::recovered`] has no votes and no chosen values.
+    pub fn without_recovered_values(self) -> Inspection {
+        Inspection { keeps_values: false, ..self }
+    }
 }
 
 impl SegmentReport {

@@ -4,7 +4,6 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
-use paxos_core::internal::evict_recovered;
 use paxos_core::{Record, Recovered, Slot};
 
 use super::checksum::{Checksum, KEYED_VERSION};
@@ -354,7 +353,7 @@ impl Reader {
             self.recovered.absorb(record);
         }
         if self.slots.as_ref().is_some_and(SlotIndex::exceeds_memory) {
-            evict_recovered(&mut self.recovered);
+            self.recovered.evict();
         }
         Ok(())
     }

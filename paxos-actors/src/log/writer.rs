@@ -171,6 +171,16 @@ impl Log {
         self.idle_with(RETAINED_REMOVALS_MAX)
     }
 
+    /// A reader of the values that leave memory; `None` if all must stay there.
+    pub fn evicted_log(&self) -> Option<EvictedLog> {
+        Some(EvictedLog {
+            memory_bytes: self.memory_bytes?,
+            disk: self.disk.for_reading()?,
+            checksum: self.checksum.clone(),
+            log: self.retained.clone(),
+        })
+    }
+
     fn idle_with(&mut self, removals_max: usize) -> Result<bool, LogError> {
         self.stop_on_error(|log| {
             log.remove_released(removals_max)?;
@@ -685,16 +695,6 @@ pub fn open_log(
     tracing::info!("read the log: {}", found.read_times);
     let (log, recovered) = Log::resume(disk, identity.clone(), directory, options, found)?;
     Ok((Log { memory_bytes, ..log }, recovered, identity))
-}
-
-/// A reader of the values that leave memory; `None` if all must stay there.
-pub fn evicted_log(log: &Log) -> Option<EvictedLog> {
-    Some(EvictedLog {
-        memory_bytes: log.memory_bytes?,
-        disk: log.disk.for_reading()?,
-        checksum: log.checksum.clone(),
-        log: log.retained.clone(),
-    })
 }
 
 fn may_have_renamed(error: &DiskError) -> bool {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use paxos_core::Life;
-use paxos_core::internal::{CommandPlace, DateError, SlotWait, drop_status};
+use paxos_core::internal::{CommandPlace, DateError, SlotWait};
 use paxos_net::wire::DroppedCommand;
 use paxos_net::{HealthFinding, NodeStatus, Symptom, Versions, is_admin};
 
@@ -36,7 +36,7 @@ pub(crate) fn details(router: &Router, service_version: u32) -> NodeStatus {
     details.backups = router.backups.conditions(router.clock.now());
     details.validities =
         router.peers.get().map(|peers| peers.links.validities()).unwrap_or_default();
-    let drops = drop_status(&router.upkeep.status()).clone();
+    let drops = router.upkeep.status().drops().clone();
     details.drops.count = drops.count;
     details.drops.recent = drops.recent.iter().map(DroppedCommand::from).collect();
     if let Some(SlotWait { slot, blamed: Some(index), .. }) = drops.wait {
@@ -104,7 +104,7 @@ fn stall(router: &Router) -> Option<(Symptom, String)> {
 }
 
 fn space(router: &Router) -> Option<(Symptom, String)> {
-    let (symptom, text) = if drop_status(&router.upkeep.status()).lacks_space {
+    let (symptom, text) = if router.upkeep.status().drops().lacks_space {
         (Symptom::DiskFull, "its disk has no space for the file `drops`, so it runs no commands")
     } else if router.backpressure.log_space() > DiskSpace::Enough {
         (Symptom::DiskFull, "its disk is full, so its log cannot grow")

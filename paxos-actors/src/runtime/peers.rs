@@ -10,7 +10,6 @@ use paxos_core::{
     Heartbeat, HostedRoles, Life, Membership, MembershipStatus, NodeId, PeerRun, Slot,
     UpkeepMessage,
 };
-use paxos_net::internal::end_former_lives;
 use paxos_net::protocol::{Hello, PeerRefusal};
 use paxos_net::{AddressSource, Links};
 
@@ -81,7 +80,7 @@ impl Peers {
                 links.add_address(peer, AddressSource::Connection, run.address.clone());
             }
         }
-        end_former_lives(&links, &membership_status.configurations);
+        links.end_former_lives(&membership_status.configurations);
         Peers {
             me,
             life,
@@ -223,7 +222,7 @@ impl Peers {
             return Err(Failure::FormerLife(self.me));
         }
         self.links.set_members(*from, &addresses(&known));
-        end_former_lives(&self.links, &known.configurations);
+        self.links.end_former_lives(&known.configurations);
         if known.settled {
             for peer in self.links.peers().into_iter().filter(|peer| newest.has_removed(*peer)) {
                 self.links.remove(peer);

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use actix::{Message, Recipient};
 use parking_lot::Mutex;
-use paxos_core::internal::drop_status;
 use paxos_core::upkeep::{Paths, UpkeepInput, UpkeepStatus};
 use paxos_core::{FrameworkVersion, LinkMeasurement, NodeId, Time};
 use tokio::sync::watch;
@@ -82,7 +81,7 @@ impl UpkeepHandle {
 
     /// Whether the replica may not run its next slot, because a command may be dropped.
     pub(crate) fn awaits_slot(&self) -> bool {
-        drop_status(&self.status()).awaits_slot()
+        self.status().drops().awaits_slot()
     }
 
     /// When the replica has last waited for a verdict in this run.
@@ -92,7 +91,7 @@ impl UpkeepHandle {
 
     /// Call it before the status is replaced, so that the end of a wait counts too.
     pub(crate) fn note_hold(&self, now: Time) {
-        if drop_status(&self.status()).wait.is_some() {
+        if self.status().drops().wait.is_some() {
             *self.held_at.lock() = Some(now);
         }
     }
@@ -100,7 +99,7 @@ impl UpkeepHandle {
     /// Whether the replica awaits a slot, or is in a call that does not return.
     pub(crate) fn is_replica_stuck(&self) -> bool {
         let status = self.status();
-        status.is_blocked || drop_status(&status).awaits_slot()
+        status.is_blocked || status.drops().awaits_slot()
     }
 
     /// The call that does not return, or the hook that keeps failing.
@@ -109,7 +108,7 @@ impl UpkeepHandle {
         if status.is_blocked {
             return Some(StuckCall::blocked(self.call.place()));
         }
-        drop_status(&status).failed_hook.as_ref().map(StuckCall::of_hook)
+        status.drops().failed_hook.as_ref().map(StuckCall::of_hook)
     }
 
     /// The slot and the call that the apply actor is in.

@@ -1,8 +1,8 @@
 //! Votes and values that have left memory.
 
-use paxos_actors::internal::{EvictedLog, evicted_log, open_log, without_recovered_values};
+use paxos_actors::internal::{EvictedLog, open_log};
 use paxos_actors::log::{Inspection, Log, LogOptions};
-use paxos_core::internal::{VoteFetch, limit_votes};
+use paxos_core::internal::VoteFetch;
 use paxos_core::{
     Acceptor, AcceptorMessage, AcceptorOptions, Configurations, Effect, Input, Learner,
     LearnerOptions, Message, ProposerMessage, Random, Record, Recovered, Restored, Role, Slot,
@@ -18,7 +18,7 @@ fn open(machine: &Machine) -> (Log, Recovered, EvictedLog) {
     let options = LogOptions { segment_bytes: 4096, ..LogOptions::default() };
     let disk = Box::new(machine.disk.clone());
     let (log, recovered, _) = open_log(disk, CLUSTER, NODE, options, Some(0)).unwrap();
-    let evicted = evicted_log(&log).unwrap();
+    let evicted = log.evicted_log().unwrap();
     (log, recovered, evicted)
 }
 
@@ -89,7 +89,7 @@ fn damage_and_trims_yield_no_page() {
 #[test]
 fn an_acceptor_keeps_the_votes_that_arrived_last() {
     let mut acceptor = Acceptor::new(NODE);
-    limit_votes(&mut acceptor, 25_000);
+    acceptor.limit_votes(25_000);
     for (slot, round) in [(1, 1), (2, 1), (3, 1), (4, 1), (1, 2)] {
         let ballot = ballot(round);
         let value = batch(slot, vec![0; 10_000]);
@@ -138,7 +138,7 @@ fn an_inspection_for_a_tool_reports_all_votes_and_keeps_none() {
     let groups = scattered_votes();
     let machine = machine_with(&groups);
     let log = Inspection::begin(Box::new(machine.disk.clone()), None, CLUSTER, NODE).unwrap();
-    let mut log = without_recovered_values(log);
+    let mut log = log.without_recovered_values();
     let mut records = Vec::new();
     while let Some(report) = log.next_segment().unwrap() {
         assert!(log.recovered().accepted.is_empty());

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use paxos_actors::internal::{HeldEffects, evicted_log, open_log};
+use paxos_actors::internal::{HeldEffects, open_log};
 use paxos_actors::log::{Log, LogOptions};
 use paxos_core::{Effect, Record, Slot, Value};
 
@@ -23,7 +23,7 @@ impl Holder {
         let options = LogOptions { segment_bytes: 64 << 10, ..LogOptions::default() };
         let disk = Box::new(machine.disk.clone());
         let log = open_log(disk, CLUSTER, NODE, options, Some(memory_bytes)).unwrap().0;
-        Holder { machine, held: HeldEffects::new(evicted_log(&log)), log, value_bytes }
+        Holder { machine, held: HeldEffects::new(log.evicted_log()), log, value_bytes }
     }
 
     /// It has learned the slots 1 to 9, and has evicted all but the first.

@@ -127,20 +127,8 @@ pub struct Recovered {
     /// For each slot that is not trimmed: the accepted value with the highest ballot.
     pub accepted: BTreeMap<Slot, (Ballot, Value)>,
     chosen_records: BTreeMap<Slot, (Ballot, Option<Value>)>,
-    /// After [`evict_recovered`]: the slot after the last vote.
+    /// After [`Self::evict`]: the slot after the last vote.
     pub(crate) evicted: Option<Slot>,
-}
-
-/// Removes all votes and chosen values from memory. The roles then need the log on disk for them.
-pub fn evict_recovered(recovered: &mut Recovered) {
-    recovered.evicted = Some(recovered.synced().next);
-    recovered.accepted.clear();
-    recovered.chosen_records.clear();
-}
-
-/// Whether [`evict_recovered`] has removed the values.
-pub fn is_evicted(recovered: &Recovered) -> bool {
-    recovered.evicted.is_some()
 }
 
 impl Recovered {
@@ -178,6 +166,18 @@ impl Recovered {
             Record::Trimmed(slot) => self.trim(slot),
             Record::Peer { node, run } => self.add_run(node, run),
         }
+    }
+
+    /// Removes all votes and chosen values from memory. The roles then need the log on disk for them.
+    pub fn evict(&mut self) {
+        self.evicted = Some(self.synced().next);
+        self.accepted.clear();
+        self.chosen_records.clear();
+    }
+
+    /// Whether [`Self::evict`] has removed the values.
+    pub fn is_evicted(&self) -> bool {
+        self.evicted.is_some()
     }
 
     /// A later vote replaces the one to which the record of a chosen slot refers. It has the same

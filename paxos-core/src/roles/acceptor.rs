@@ -252,6 +252,12 @@ impl Acceptor {
         }
     }
 
+    /// Lets an acceptor keep only its newest `bytes` of votes in memory. Its driver must perform each
+    /// [`VoteFetch`].
+    pub fn limit_votes(&mut self, bytes: usize) {
+        self.eviction.set_limit(&mut self.accepted, bytes);
+    }
+
     /// Removes the slots below `below`. They are chosen and covered by snapshots.
     fn trim(&mut self, below: Slot) -> AcceptorReply {
         if below <= self.trimmed {
@@ -318,12 +324,6 @@ impl Acceptor {
         self.alarms += 1;
         AcceptorReply::Dropped
     }
-}
-
-/// Lets an acceptor keep only its newest `bytes` of votes in memory. Its driver must perform each
-/// [`VoteFetch`].
-pub fn limit_votes(acceptor: &mut Acceptor, bytes: usize) {
-    acceptor.eviction.set_limit(&mut acceptor.accepted, bytes);
 }
 
 impl Role for Acceptor {

@@ -6,7 +6,7 @@ use crate::base::ids::{NodeId, Time};
 use crate::cluster::membership::hosted_roles::HostedRoles;
 use crate::cluster::membership::{Configurations, Membership};
 use crate::protocol::record::Recovered;
-use crate::roles::acceptor::{Acceptor, AcceptorOptions, limit_votes};
+use crate::roles::acceptor::{Acceptor, AcceptorOptions};
 use crate::roles::election::{Election, ElectionOptions};
 use crate::roles::learner::Learner;
 use crate::roles::proposer::{Proposer, ProposerOptions};
@@ -42,7 +42,7 @@ impl RoleAssembly<'_> {
         let mut acceptor = Acceptor::recover(self.me, options, recovered, now)
             .with_stored_lease(stored_lease.unwrap_or(self.genesis.lease), now);
         if let Some(bytes) = self.memory_bytes {
-            limit_votes(&mut acceptor, bytes);
+            acceptor.limit_votes(bytes);
         }
         acceptor
     }

@@ -212,28 +212,25 @@ impl SnapshotSchedule {
             self.making_bytes = 0;
         }
     }
-}
 
-/// Removes old values that the log on disk has. [`SnapshotSchedule::due`] then returns values with
-/// gaps, but always the first and the last one. Call it after each slot.
-pub fn evict_scheduled(
-    schedule: &mut SnapshotSchedule,
-    memory_bytes: usize,
-    logged: impl FnOnce() -> LoggedSlots,
-) {
-    let SnapshotSchedule { values, regular, new_memory, .. } = schedule;
-    if !LoggedSlots::is_eviction_due(*new_memory, memory_bytes) {
-        return;
+    /// Removes old values that the log on disk has. [`SnapshotSchedule::due`] then returns values with
+    /// gaps, but always the first and the last one. Call it after each slot.
+    pub fn evict(&mut self, memory_bytes: usize, logged: impl FnOnce() -> LoggedSlots) {
+        let SnapshotSchedule { values, regular, new_memory, .. } = self;
+        if !LoggedSlots::is_eviction_due(*new_memory, memory_bytes) {
+            return;
+        }
+        *new_memory = 0;
+        let Some(surplus) = logged().surplus(values.iter().map(|(slot, value)| (slot, value)))
+        else {
+            return;
+        };
+        let (due, later) = values.split_at(*regular);
+        let ends = [due.first(), due.last(), later.first(), later.last()];
+        let ends @ [_, last_due, ..] = ends.map(|end| end.map(|(slot, _)| *slot));
+        values.retain(|(slot, _)| ends.contains(&Some(*slot)) || !surplus.contains(*slot));
+        *regular = values.partition_point(|(slot, _)| Some(*slot) <= last_due);
     }
-    *new_memory = 0;
-    let Some(surplus) = logged().surplus(values.iter().map(|(slot, value)| (slot, value))) else {
-        return;
-    };
-    let (due, later) = values.split_at(*regular);
-    let ends = [due.first(), due.last(), later.first(), later.last()];
-    let ends @ [_, last_due, ..] = ends.map(|end| end.map(|(slot, _)| *slot));
-    values.retain(|(slot, _)| ends.contains(&Some(*slot)) || !surplus.contains(*slot));
-    *regular = values.partition_point(|(slot, _)| Some(*slot) <= last_due);
 }
 
 #[cfg(test)]

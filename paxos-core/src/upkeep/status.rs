@@ -50,11 +50,6 @@ pub struct UpkeepStatus {
     pub(super) drops: Arc<DropStatus>,
 }
 
-/// What the replica has reported about drops.
-pub fn drop_status(status: &UpkeepStatus) -> &DropStatus {
-    &status.drops
-}
-
 /// How far the replicated date is from the median of the clocks of the nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DateError {
@@ -137,5 +132,10 @@ impl UpkeepStatus {
             Some(_) if !is_log_full => Ok(Duty::Setting.propose(change.encode())),
             _ => Err(SettingRefusal::Busy),
         }
+    }
+
+    /// What the replica has reported about drops.
+    pub fn drops(&self) -> &DropStatus {
+        &self.drops
     }
 }

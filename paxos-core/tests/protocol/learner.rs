@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use paxos_core::internal::{LoggedSlots, untrimmed_slots};
+use paxos_core::internal::LoggedSlots;
 use paxos_core::{
     AcceptorMessage, Ballot, Configurations, Effect, ElectionMessage, Heartbeat, Input, Learner,
     LearnerMessage, LearnerOptions, LocalMessage, Member, MemberRole, Message, NodeId, Record,
@@ -484,5 +484,5 @@ fn only_old_values_that_the_log_has_are_evicted() {
     learner.handle(Time(0), Input::Logged(logged), &mut Vec::new());
     let is_kept = |slot: &Slot| learner.chosen(*slot).any(|(kept, _)| kept == *slot);
     assert_eq!((1..5).map(Slot).filter(is_kept).collect::<Vec<_>>(), [Slot(2), Slot(4)]);
-    assert_eq!(untrimmed_slots(&learner), 4);
+    assert_eq!(learner.untrimmed_slots(), 4);
 }

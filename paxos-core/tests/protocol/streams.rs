@@ -3,7 +3,7 @@
 use std::io::Cursor;
 
 use paxos_core::Replica;
-use paxos_core::internal::{read_snapshot, read_state, replace_state, write_state};
+use paxos_core::internal::{read_snapshot, read_state};
 
 use crate::sum::Sum;
 use crate::support::genesis;
@@ -12,7 +12,7 @@ fn replica() -> Replica<Sum> {
     let mut sum = Sum::default();
     sum.0 = 1000;
     let mut replica = Replica::new(genesis());
-    replace_state(&mut replica, sum);
+    replica.replace_state(sum);
     replica
 }
 
@@ -25,7 +25,7 @@ fn a_reader_finds_the_state_within_a_snapshot() {
 #[test]
 fn a_copy_is_complete_only_if_the_stream_has_taken_all_of_it() {
     let mut bytes = Vec::new();
-    assert!(write_state(&replica(), &mut bytes));
+    assert!(replica().write_state(&mut bytes));
     assert_eq!(read_state::<Sum>(&mut bytes.as_slice(), u64::MAX).unwrap().0, 1000);
-    assert!(!write_state(&replica(), &mut &mut bytes[1..]));
+    assert!(!replica().write_state(&mut &mut bytes[1..]));
 }

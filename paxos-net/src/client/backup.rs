@@ -100,21 +100,21 @@ impl LogConnection {
         }
         Err(unexpected())
     }
-}
 
-/// How the applied slots of a node relate to a log; `None` if the node has fewer.
-///
-/// # Errors
-/// See [`ClientError`].
-pub async fn compare_history(
-    node: &LogConnection,
-    log: &HistoryMark,
-    timeout: Duration,
-) -> Result<Option<Descent>, ClientError> {
-    let call = Call::CompareHistory(log.clone());
-    match ask_over(&node.wire, call, Instant::now() + timeout).await? {
-        Response::History(descent) => Ok(descent),
-        _ => Err(unexpected()),
+    /// How the applied slots of a node relate to a log; `None` if the node has fewer.
+    ///
+    /// # Errors
+    /// See [`ClientError`].
+    pub async fn compare_history(
+        &self,
+        log: &HistoryMark,
+        timeout: Duration,
+    ) -> Result<Option<Descent>, ClientError> {
+        let call = Call::CompareHistory(log.clone());
+        match ask_over(&self.wire, call, Instant::now() + timeout).await? {
+            Response::History(descent) => Ok(descent),
+            _ => Err(unexpected()),
+        }
     }
 }
 

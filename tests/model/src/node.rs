@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::hash::{Hash, Hasher};
 
-use paxos_core::internal::{VoteFetch, evict_recovered, limit_votes};
+use paxos_core::internal::VoteFetch;
 use paxos_core::{
     Acceptor, AcceptorOptions, Ballot, Effect, Envelope, Input, Learner, LearnerMessage,
     LearnerOptions, LocalMessage, Message, NodeId, Persist, Proposer, ProposerOptions, ReadLevel,
@@ -124,7 +124,7 @@ impl Node {
         store.applied.extend(chosen.map(|(slot, value)| (slot, value.clone())));
         let compaction = of.compaction.filter(|_| beside_replica);
         if of.vote_bytes.is_some() {
-            evict_recovered(&mut recovered);
+            recovered.evict();
         }
         let mut node = Node {
             me,
@@ -146,7 +146,7 @@ impl Node {
             read: None,
         };
         if let (Some(acceptor), Some(bytes)) = (&mut node.acceptor, of.vote_bytes) {
-            limit_votes(acceptor, bytes);
+            acceptor.limit_votes(bytes);
         }
         node.meet_peers(of.peers(me, RoleKind::SnapshotSync));
         node

@@ -6,7 +6,6 @@ use std::path::Path;
 
 use bytes::Bytes;
 use paxos_actors::LoggedCommand;
-use paxos_core::internal::adds_to_snapshot;
 use paxos_core::service::batch::Commands;
 use paxos_core::{Outcome, Replica, StateMachine, Value, payload};
 use serde::{Deserialize, Serialize};
@@ -212,7 +211,7 @@ fn check_snapshot<S: StateMachine>(replica: &mut Replica<S>, bytes: &[u8]) -> Re
     let old = restored.machine();
     let new = replica.machine();
     if hash(old)? == hash(new)? || old.snapshot(S::VERSION) == new.snapshot(S::VERSION) {
-        if adds_to_snapshot(replica, bytes) {
+        if replica.adds_to_snapshot(bytes) {
             return Err(incompatible(FILLED_FIELD.to_owned()));
         }
         return Ok(());

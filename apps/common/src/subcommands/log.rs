@@ -4,7 +4,6 @@ use std::fmt;
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
-use paxos_actors::internal::without_recovered_values;
 use paxos_actors::log::{Inspection, LocatedRecord, SegmentReport};
 use paxos_actors::{LoggedCommand, StartError};
 use paxos_core::internal::DropEntry;
@@ -182,7 +181,7 @@ fn drop_entry_in(value: &Value) -> Option<DropEntry> {
 
 fn inspect(node: &NodeOptions) -> anyhow::Result<Inspection> {
     let config = node.config()?;
-    Ok(without_recovered_values(config.inspect_in(&node.data_dir(&config))?))
+    Ok(config.inspect_in(&node.data_dir(&config))?.without_recovered_values())
 }
 
 fn verify(log: &mut Inspection, output: &Output) -> anyhow::Result<()> {

@@ -14,7 +14,6 @@ use tokio::time::Instant;
 
 use super::{IDLE, LOG_TARGET, REVIEW_EVERY};
 use crate::log::evicted::EvictedLog;
-use crate::log::writer::evicted_log;
 use crate::log::{DiskSpace, Log, LogError};
 use crate::runtime::environment::NodeStep;
 use crate::runtime::router::SharedRouter;
@@ -66,7 +65,7 @@ impl Queue {
     pub(super) fn new(log: Log, router: SharedRouter, done: Arc<AtomicU64>) -> Self {
         let jobs = VecDeque::new();
         Queue {
-            evicted: evicted_log(&log),
+            evicted: log.evicted_log(),
             measure_at: Instant::now(),
             log,
             router,

@@ -282,11 +282,11 @@ impl<S: StateMachine> AnyReplica for Replica<S> {
     }
 
     fn drop_history(&self) -> &DropHistory {
-        internal::drop_history(self)
+        self.drop_history()
     }
 
     fn plan_drops(&mut self, places: &[CommandPlace]) {
-        internal::plan_drops(self, places.iter().copied());
+        self.plan_drops(places.iter().copied());
     }
 
     fn command_in(&self, value: &Value, index: u32) -> Option<LoggedCommand> {
@@ -360,11 +360,11 @@ impl<S: StateMachine> AnyReplica for Replica<S> {
         let mut copy = None;
         let is_complete = pipe::connect(
             encoder,
-            &mut move |mut to| internal::write_state(original, &mut to),
+            &mut move |mut to| original.write_state(&mut to),
             &mut |mut from| copy = internal::read_state::<S>(&mut from, u64::MAX),
         );
         if is_complete && let Some(copy) = copy {
-            internal::replace_state(self, copy);
+            self.replace_state(copy);
         }
     }
 

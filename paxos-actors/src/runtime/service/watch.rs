@@ -3,7 +3,6 @@
 use std::rc::Rc;
 
 use paxos_core::encoding::marks;
-use paxos_core::internal::apply_watched;
 use paxos_core::{Applied, Replica, Slot, StateMachine, Undecodable, Value};
 
 use super::logged_command::LoggedCommand;
@@ -40,7 +39,7 @@ impl SlotWatch<'_> {
         };
         panics::watch_hooks(self.on_hook.clone());
         let mut has_failed = false;
-        apply_watched(replica, slot, value, &mut |machine, index| {
+        replica.apply_watched(slot, value, &mut |machine, index| {
             // A slot runs on after an error of its database. Only the first call is at fault.
             if has_failed {
                 return;

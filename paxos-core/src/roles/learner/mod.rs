@@ -232,6 +232,20 @@ impl Learner {
         MembershipStatus { configurations, settled }
     }
 
+    /// Lets a learner that was recovered without values pass its next slot. The value stays on disk.
+    pub fn pass_logged(&mut self, value: &Value) {
+        if let Some(changed) = after_value(&self.configurations, self.next, value) {
+            self.configurations = changed;
+        }
+        self.clock = self.clock.max(value.stamp().unwrap_or_default());
+        self.next = self.next.next();
+    }
+
+    /// The number of chosen values that a learner has not trimmed, including the evicted ones.
+    pub fn untrimmed_slots(&self) -> u64 {
+        self.next.0 - self.chosen_from.0
+    }
+
     /// The chosen values from slot `first` on, up to the first one that memory lacks.
     fn consecutive(&self, first: Slot) -> impl Iterator<Item = &(Ballot, Value)> {
         let values = self.chosen.range(first..).zip(0..);
@@ -419,20 +433,6 @@ impl Learner {
             out.push(Effect::MembershipChanged(self.membership_status()));
         }
     }
-}
-
-/// Lets a learner that was recovered without values pass its next slot. The value stays on disk.
-pub fn pass_logged(learner: &mut Learner, value: &Value) {
-    if let Some(changed) = after_value(&learner.configurations, learner.next, value) {
-        learner.configurations = changed;
-    }
-    learner.clock = learner.clock.max(value.stamp().unwrap_or_default());
-    learner.next = learner.next.next();
-}
-
-/// The number of chosen values that a learner has not trimmed, including the evicted ones.
-pub fn untrimmed_slots(learner: &Learner) -> u64 {
-    learner.next.0 - learner.chosen_from.0
 }
 
 /// The memberships after the value of this slot; `None` if the value does not change them.

@@ -51,11 +51,6 @@ impl LogClocks {
     }
 }
 
-/// The version of the service in the next slot of a cursor.
-pub fn service_version_at(cursor: &LogCursor) -> u32 {
-    cursor.configurations.at(cursor.next).service_version
-}
-
 impl LogCursor {
     /// The position at the end of a snapshot.
     ///
@@ -124,5 +119,10 @@ impl LogCursor {
             self.hash = hash_after(self.hash, value);
             self.offsets.on_slot(slot, &self.configurations);
         }
+    }
+
+    /// The version of the service in the next slot of a cursor.
+    pub fn service_version(&self) -> u32 {
+        self.configurations.at(self.next).service_version
     }
 }

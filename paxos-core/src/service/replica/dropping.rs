@@ -15,15 +15,17 @@ use crate::service::state_machine::{Context, RestoreError, StateMachine};
 /// for access, the encoding of its reply, and with a key the end of its session.
 pub type CommandWatch<'a, S> = &'a mut dyn FnMut(&mut S, Option<u32>);
 
-/// The replica will not run these commands. Places in applied slots are ignored.
-pub fn plan_drops<S>(replica: &mut Replica<S>, places: impl IntoIterator<Item = CommandPlace>) {
-    let next = replica.next;
-    replica.planned_drops.extend(places.into_iter().filter(|place| place.slot >= next));
-}
+impl<S> Replica<S> {
+    /// The dropped commands in the applied slots.
+    pub fn drop_history(&self) -> &DropHistory {
+        &self.drops
+    }
 
-/// The dropped commands in the applied slots.
-pub fn drop_history<S>(replica: &Replica<S>) -> &DropHistory {
-    &replica.drops
+    /// The replica will not run these commands. Places in applied slots are ignored.
+    pub fn plan_drops(&mut self, places: impl IntoIterator<Item = CommandPlace>) {
+        let next = self.next;
+        self.planned_drops.extend(places.into_iter().filter(|place| place.slot >= next));
+    }
 }
 
 /// The dropped commands in the slots of a snapshot.
@@ -32,19 +34,6 @@ pub fn drop_history<S>(replica: &Replica<S>) -> &DropHistory {
 /// If the bytes are not a valid snapshot.
 pub fn drops_in_snapshot(bytes: &[u8]) -> Result<Vec<CommandPlace>, RestoreError> {
     Ok(Snapshot::decode(bytes)?.drops.places().to_vec())
-}
-
-/// [`Replica::apply`] with a watch.
-///
-/// # Errors
-/// As for [`Replica::apply`].
-pub fn apply_watched<S: StateMachine>(
-    replica: &mut Replica<S>,
-    slot: Slot,
-    value: &Value,
-    watch: CommandWatch<'_, S>,
-) -> Result<Applied, Undecodable> {
-    replica.apply_with(slot, value, Some(watch))
 }
 
 impl<S: StateMachine> Replica<S> {
@@ -63,5 +52,18 @@ impl<S: StateMachine> Replica<S> {
         }
         self.replies = self.replies.plus(ContentHash::of(0).then(place(context)));
         Some(marks::dropped())
+    }
+
+    /// [`Replica::apply`] with a watch.
+    ///
+    /// # Errors
+    /// As for [`Replica::apply`].
+    pub fn apply_watched(
+        &mut self,
+        slot: Slot,
+        value: &Value,
+        watch: CommandWatch<'_, S>,
+    ) -> Result<Applied, Undecodable> {
+        self.apply_with(slot, value, Some(watch))
     }
 }

@@ -112,19 +112,19 @@ pub(super) fn streamed_digest<S: StateMachine>(replica: &Replica<S>) -> Option<S
     Some(StateDigest { next: replica.next, bytes: hash.finish(), content })
 }
 
-/// Writes only the state of the service, for [`read_state`]. Returns whether it is complete.
-pub fn write_state<S: StateMachine>(replica: &Replica<S>, to: &mut dyn Write) -> bool {
-    replica.state_encoder().is_some_and(|encoder| encoder.write(to).is_ok())
-}
-
-/// Replaces the state of the service by an equal one.
-pub fn replace_state<S: StateMachine>(replica: &mut Replica<S>, copy: S) {
-    replica.machine = copy;
-}
-
 impl<S: StateMachine> Replica<S> {
     pub(super) fn state_encoder(&self) -> Option<StateEncoder<'_, S>> {
         StateEncoder::new(self.streamed_machine()?)
+    }
+
+    /// Replaces the state of the service by an equal one.
+    pub fn replace_state(&mut self, copy: S) {
+        self.machine = copy;
+    }
+
+    /// Writes only the state of the service, for [`read_state`]. Returns whether it is complete.
+    pub fn write_state(&self, to: &mut dyn Write) -> bool {
+        self.state_encoder().is_some_and(|encoder| encoder.write(to).is_ok())
     }
 
     /// `None` if the service has its own form, or if the cluster does not use its encoding yet.

@@ -103,6 +103,14 @@ impl<S: StateMachine> Replica<S> {
         if version >= self.self_describing_from() { S::ENCODING } else { Encoding::Compact }
     }
 
+    /// Whether a replica writes content that an earlier program has not written for the same state and
+    /// version. That program could not read it. `earlier` is its snapshot.
+    pub fn adds_to_snapshot(&self, earlier: &[u8]) -> bool {
+        Snapshot::decode(earlier).is_ok_and(|earlier| {
+            self_describing::has_more_content(&self.encoded_machine(), earlier.machine)
+        })
+    }
+
     fn self_describing_from(&self) -> u32 {
         match &self.extension.types {
             Some(types) if types.encoding.is_compact() => {
@@ -168,14 +176,6 @@ pub fn command_variants<S: StateMachine>() -> Option<CommandVariants> {
     } else {
         plain.or_else(CommandVariants::of_tagged::<S::Command>)
     }
-}
-
-/// Whether a replica writes content that an earlier program has not written for the same state and
-/// version. That program could not read it. `earlier` is its snapshot.
-pub fn adds_to_snapshot<S: StateMachine>(replica: &Replica<S>, earlier: &[u8]) -> bool {
-    Snapshot::decode(earlier).is_ok_and(|earlier| {
-        self_describing::has_more_content(&replica.encoded_machine(), earlier.machine)
-    })
 }
 
 pub(super) fn check_state_layout(

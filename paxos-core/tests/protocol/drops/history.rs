@@ -1,7 +1,6 @@
 //! How a replica leaves out a dropped command, and answers its repeats.
 
 use paxos_core::encoding::marks;
-use paxos_core::internal::{apply_watched, drop_history, plan_drops};
 use paxos_core::service::batch::{Commands, Entry};
 use paxos_core::service::replica::snapshot_for_new_cluster;
 use paxos_core::{
@@ -27,7 +26,7 @@ fn replica() -> Replica<Sum> {
 
 fn after_drop_of(operation: Operation) -> Replica<Sum> {
     let mut replica = replica();
-    plan_drops(&mut replica, [place(3, 0)]);
+    replica.plan_drops([place(3, 0)]);
     assert_eq!(call(&mut replica, 0, ADA, operation), None);
     replica
 }
@@ -73,21 +72,20 @@ fn together(operations: [Operation; 3]) -> Value {
 #[test]
 fn a_dropped_command_has_no_effect_and_the_rest_of_its_batch_runs() {
     let mut replica = replica();
-    plan_drops(&mut replica, [place(3, 1)]);
+    replica.plan_drops([place(3, 1)]);
     let value = together([in_session(1, 1), in_session(2, FAILING), in_session(3, 2)]);
     let applied = apply(&mut replica, &value);
     assert_eq!(Vec::from_iter(applied.outcomes.iter().map(sum_in)), [Some(1), None, Some(3)]);
     assert_eq!(applied.events.len(), 2);
-    assert_eq!(drop_history(&replica).places(), [place(3, 1)]);
-    assert_eq!(drop_history(&replica).recent()[0].identity, ADA);
+    assert_eq!(replica.drop_history().places(), [place(3, 1)]);
+    assert_eq!(replica.drop_history().recent()[0].identity, ADA);
 }
 
 #[test]
 fn a_watch_names_each_command_only_while_it_runs() {
     let value = together([in_session(1, 1), Operation::Open, with_key("a", 2)]);
     let mut calls = Vec::new();
-    apply_watched(&mut replica(), Slot(3), &value, &mut |sum, index| calls.push((index, sum.0)))
-        .unwrap();
+    replica().apply_watched(Slot(3), &value, &mut |sum, index| calls.push((index, sum.0))).unwrap();
     calls.dedup();
     assert_eq!(calls, [(Some(0), 0), (None, 1), (Some(2), 1), (None, 3)]);
 }
@@ -110,7 +108,7 @@ fn the_same_command_is_refused_until_a_minute_after_its_first_verdict() {
     apply_verdict(&mut replica, 230);
     assert_eq!(call(&mut replica, 259, ADA, in_session(2, FAILING)), None);
     assert_eq!(call(&mut replica, 260, ADA, in_session(3, FAILING)), Some(13));
-    assert_eq!(drop_history(&replica).places(), [place(3, 0)]);
+    assert_eq!(replica.drop_history().places(), [place(3, 0)]);
 }
 
 #[test]
@@ -125,7 +123,7 @@ fn a_snapshot_keeps_the_drops_and_the_end_of_the_refusal() {
     let mut replica = after_drop_of(in_session(1, FAILING));
     apply_verdict(&mut replica, 10);
     let mut restored = Replica::<Sum>::restore(&replica.snapshot()).unwrap();
-    assert_eq!(drop_history(&restored), drop_history(&replica));
+    assert_eq!(restored.drop_history(), replica.drop_history());
     assert_eq!(restored.snapshot(), replica.snapshot());
     assert_eq!(call(&mut restored, 69, ADA, in_session(2, FAILING)), None);
     assert_eq!(call(&mut restored, 70, ADA, in_session(3, FAILING)), Some(13));
@@ -145,11 +143,11 @@ fn a_restored_cluster_does_not_wait_for_a_verdict_of_the_old_one() {
 #[test]
 fn all_drops_keep_their_place_and_the_last_64_their_record() {
     let mut replica = replica();
-    plan_drops(&mut replica, (3..73).map(|slot| place(slot, 0)));
+    replica.plan_drops((3..73).map(|slot| place(slot, 0)));
     for amount in 1..=70 {
         assert_eq!(call(&mut replica, 0, ADA, in_session(amount.into(), amount)), None);
     }
-    let history = drop_history(&replica);
+    let history = replica.drop_history();
     assert_eq!((history.places().len(), history.recent().len()), (70, 64));
     assert_eq!(history.recent()[0].place, place(9, 0));
 }

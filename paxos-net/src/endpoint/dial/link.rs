@@ -192,12 +192,12 @@ impl Links {
     pub fn report(&self) -> BTreeMap<NodeId, LinkReport> {
         self.open.lock().iter().map(|(peer, link)| (*peer, link.report())).collect()
     }
-}
 
-/// Closes the connections to and from the lives that the newest membership has replaced.
-pub fn end_former_lives(links: &Links, configurations: &Configurations) {
-    let Some(shared) = links.shared.upgrade() else { return };
-    for member in configurations.newest().1.members.keys() {
-        shared.peers.set_life(*member, configurations.newest_life(*member));
+    /// Closes the connections to and from the lives that the newest membership has replaced.
+    pub fn end_former_lives(&self, configurations: &Configurations) {
+        let Some(shared) = self.shared.upgrade() else { return };
+        for member in configurations.newest().1.members.keys() {
+            shared.peers.set_life(*member, configurations.newest_life(*member));
+        }
     }
 }

@@ -9,9 +9,7 @@ use counter::CounterService;
 use lock::{ClientInfo, LockServiceV2, SessionTimes};
 use paxos_actors::ClusterFile;
 use paxos_actors::log::{MemoryDisk, Snapshots};
-use paxos_core::internal::{
-    CommandPlace, DropEntry, DropMessage, SlotHold, drop_history, hashed_form, plan_drops,
-};
+use paxos_core::internal::{CommandPlace, DropEntry, DropMessage, SlotHold, hashed_form};
 use paxos_core::migrated::{MigratedBatch, MigratedOperation};
 use paxos_core::service::batch::{Commands, Entry};
 use paxos_core::{
@@ -153,11 +151,11 @@ fn log_with_drop() -> Vec<Value> {
 fn state_with_drop() -> Vec<u8> {
     let mut replica =
         Replica::<CounterService>::new(Configurations::genesis(membership::<CounterService>()));
-    plan_drops(&mut replica, [DROPPED]);
+    replica.plan_drops([DROPPED]);
     for value in log_with_drop() {
         replica.apply(replica.next(), &value).expect("the value is valid");
     }
-    assert_eq!(drop_history(&replica).places(), [DROPPED]);
+    assert_eq!(replica.drop_history().places(), [DROPPED]);
     replica.snapshot().into()
 }
 

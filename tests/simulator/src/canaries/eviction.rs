@@ -2,7 +2,7 @@
 
 use paxos_actors::internal::EvictedLog;
 use paxos_actors::log::DiskError;
-use paxos_core::internal::{LoggedSlots, VoteFetch, evict_scheduled};
+use paxos_core::internal::{LoggedSlots, VoteFetch};
 use paxos_core::{
     Envelope, Message, Promise, ProposerMessage, Replica, Role, Slot, SnapshotSchedule, Value,
 };
@@ -103,6 +103,6 @@ impl PlantedBug for EvictsApplied {
         _: &Value,
     ) {
         self.0.insert(slot);
-        evict_scheduled(schedule, 0, || self.0.clone());
+        schedule.evict(0, || self.0.clone());
     }
 }

@@ -7,7 +7,6 @@ use paxos_actors::internal::{
     AnyReplica, Applier, ApplyError, ApplyHost, ApplyOutput, SlotWatch, StateStore,
 };
 use paxos_actors::log::DiskOperation;
-use paxos_core::internal::apply_watched;
 use paxos_core::upkeep::UpkeepStatus;
 use paxos_core::{
     Applied, ForkCheck, NodeId, Replica, Slot, SnapshotSchedule, StateMachine, Time, Value,
@@ -181,7 +180,7 @@ impl ApplyHost for SimulatedHost<'_> {
             return Err(ApplyError::Aborted);
         }
         let mut begun = None;
-        let applied = apply_watched(replica, slot, value, &mut |machine: &mut Services, index| {
+        let applied = replica.apply_watched(slot, value, &mut |machine: &mut Services, index| {
             // The growth of the sum shows which command has run.
             let sum = machine.query(());
             if let Some((index, earlier)) = begun

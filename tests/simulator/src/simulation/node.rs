@@ -7,7 +7,7 @@ use std::time::Duration;
 use paxos_actors::internal::{Applier, queued_size};
 use paxos_actors::log::{ChosenReader, DiskSpace, Log, LogError, RetainedLog, Snapshots};
 use paxos_actors::messages::ApplyInput;
-use paxos_core::internal::{CommandPlace, RoleAssembly, plan_drops, untrimmed_slots};
+use paxos_core::internal::{CommandPlace, RoleAssembly};
 use paxos_core::upkeep::ReplicaSummary;
 use paxos_core::{
     Acceptor, Ballot, Configurations, DivergenceCheck, Effect, Election, Envelope,
@@ -320,7 +320,7 @@ impl Running {
         let previous = self.snapshots.newest().map_err(|error| error.to_string())?;
         let mut replica = Replica::from_snapshot(previous.as_deref(), genesis)
             .map_err(|error| error.to_string())?;
-        plan_drops(&mut replica, drops.iter().copied());
+        replica.plan_drops(drops.iter().copied());
         let next = replica.next();
         let values = match (&mut self.eviction, values.last()) {
             (Some(eviction), Some((last, _))) => &eviction
@@ -507,7 +507,7 @@ impl Running {
     pub fn untrimmed_values(&self) -> usize {
         let Some(learner) = &self.learner else { return 0 };
         if self.eviction.is_some() {
-            untrimmed_slots(learner) as usize
+            learner.untrimmed_slots() as usize
         } else {
             learner.chosen(Slot::FIRST).count()
         }

@@ -2,9 +2,9 @@
 
 use std::ops::Range;
 
-use paxos_actors::internal::{EvictedLog, evicted_log};
+use paxos_actors::internal::EvictedLog;
 use paxos_actors::log::{DiskError, Log};
-use paxos_core::internal::{LoggedPage, VoteFetch, is_evicted};
+use paxos_core::internal::{LoggedPage, VoteFetch};
 use paxos_core::{Recovered, Slot, Value};
 
 #[derive(Debug)]
@@ -18,12 +18,12 @@ pub(super) struct NodeEviction {
 impl NodeEviction {
     /// `None` if the node evicts nothing.
     pub(super) fn of(log: &Log) -> Option<Self> {
-        Some(NodeEviction { log: evicted_log(log)?, queued: Vec::new(), syncing: Vec::new() })
+        Some(NodeEviction { log: log.evicted_log()?, queued: Vec::new(), syncing: Vec::new() })
     }
 
     /// For the checkers: the recovered state with all values that the reader finds.
     pub(super) fn with_values(&mut self, recovered: Recovered) -> Result<Recovered, DiskError> {
-        if !is_evicted(&recovered) {
+        if !recovered.is_evicted() {
             return Ok(recovered);
         }
         let all = LoggedPage::new(recovered.trimmed..Slot(u64::MAX), usize::MAX, usize::MAX);

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use paxos_actors::messages::{ApplyInput, QueryRequest};
-use paxos_core::internal::drop_status;
 use paxos_core::{Envelope, Message, NodeId, Proposal, ReadLevel, Rejection, Slot, Time};
 
 use super::client::{Client, ClientOperation, KEY_ONE_IN};
@@ -140,7 +139,7 @@ impl World<'_> {
         self.clients[id].attempts += 1;
         let node = self.clients[id].node;
         let attempt = self.clients[id].attempts;
-        let serves = |running: &&mut Running| drop_status(running.upkeep.status()).wait.is_none();
+        let serves = |running: &&mut Running| running.upkeep.status().drops().wait.is_none();
         let Some(running) = self.running.get_mut(&node).filter(serves) else {
             // The node is down or waits for a verdict, and the client notices this quickly.
             return self.schedule(Duration::from_millis(50), Event::AttemptTimeout(id, attempt));

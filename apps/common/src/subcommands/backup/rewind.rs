@@ -5,7 +5,6 @@ use std::path::{Path, PathBuf};
 use paxos_actors::InitError;
 use paxos_actors::node::{LogReplay, LogReplayError};
 use paxos_core::StateMachine;
-use paxos_core::internal::service_version_at;
 use paxos_core::service::replica::{LogCursor, service_of_snapshot};
 
 use super::dates::{DatePlace, SEE_RANGE};
@@ -39,7 +38,7 @@ pub(super) fn state_at<S: StateMachine>(
     let base = newest_base::<S>(folder, until, warn)?;
     // A bad file shows here, before an import that can take minutes.
     let end = end_of_replay(folder, base.clone(), until, warn)?;
-    check_version::<S>(service_version_at(&end))?;
+    check_version::<S>(end.service_version())?;
     let last = DatedSlot::of(&end).slot;
     let path = folder.base_path(base.next_slot());
     if DatedSlot::of(&base).slot == last {

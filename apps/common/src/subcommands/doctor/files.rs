@@ -5,7 +5,6 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use paxos_actors::bootstrap::DATA;
-use paxos_actors::internal::without_recovered_values;
 use paxos_actors::log::{LockError, OpenError, Snapshots};
 use paxos_actors::{ClusterFile, NodeConfig, StartError};
 use paxos_core::{Membership, NodeId};
@@ -114,10 +113,12 @@ impl LocalFiles {
             return problems;
         }
         let data = self.data_dir.clone().unwrap_or_else(|| config.folder.join(DATA));
-        let read = config.inspect_in(&data).map(without_recovered_values).and_then(|mut log| {
-            while log.next_segment()?.is_some() {}
-            Ok(())
-        });
+        let read = config.inspect_in(&data).map(|log| log.without_recovered_values()).and_then(
+            |mut log| {
+                while log.next_segment()?.is_some() {}
+                Ok(())
+            },
+        );
         match read {
             Ok(()) | Err(StartError::Lock(LockError::Held { .. })) => {}
             Err(StartError::Open(error @ OpenError::MissingData { .. }))

@@ -7,7 +7,6 @@ use std::time::{Duration, Instant};
 use paxos_core::internal::{Descent, is_stored_as};
 use paxos_core::{NodeId, Slot, Value};
 use paxos_net::client::{Client, ClientError, LogConnection};
-use paxos_net::internal::compare_history;
 use paxos_net::protocol::Refused;
 
 use super::writer::FolderWriter;
@@ -123,7 +122,7 @@ impl<'a> LogSource<'a> {
     /// cluster can have other values in the same slots.
     async fn check_history(&self, node: &LogConnection, stored: &FolderWriter) -> Result<(), Miss> {
         let descent = match &stored.history {
-            Some(log) => compare_history(node, log, self.patience).await?,
+            Some(log) => node.compare_history(log, self.patience).await?,
             None => Some(Descent::Unknown),
         };
         match descent {
