@@ -14,9 +14,9 @@ use std::path::Path;
 use actix_web::web::{Bytes, Data, get, put};
 use actix_web::{App, HttpResponse, HttpServer, web};
 use paxos_actors::http::HttpError;
-use paxos_actors::node::bootstrap::InitOptions;
+use paxos_actors::node::bootstrap::{InitOptions, init};
 use paxos_actors::service::IdempotencyKey;
-use paxos_actors::{ClientOf, Context, Encoding, Node, NodeId, StateMachine, init};
+use paxos_actors::{ClientOf, Context, Encoding, Node, NodeId, StateMachine};
 use serde::{Deserialize, Serialize};
 
 /// The balance of each account.

@@ -3,9 +3,9 @@
 use std::path::Path;
 use std::time::Duration;
 
-use paxos_actors::{
-    ClusterFile, Context, InitOptions, Node, NodeConfig, NodeId, StateMachine, init,
-};
+use paxos_actors::config::ClusterFile;
+use paxos_actors::node::bootstrap::{InitOptions, init};
+use paxos_actors::{Context, Node, NodeConfig, NodeId, StateMachine};
 use paxos_core::ElectionPolicy;
 use paxos_net::{ClientOf, Credentials};
 use serde::{Deserialize, Serialize};

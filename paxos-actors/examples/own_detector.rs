@@ -8,9 +8,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use paxos_actors::{
-    Context, Detector, InitOptions, Node, NodeHandle, NodeId, NodeStep, StateMachine, Time, init,
-};
+use paxos_actors::driver::NodeStep;
+use paxos_actors::election::Detector;
+use paxos_actors::node::bootstrap::{InitOptions, init};
+use paxos_actors::{Context, Node, NodeHandle, NodeId, StateMachine, Time};
 use serde::{Deserialize, Serialize};
 
 /// The limit for a peer with perfectly regular heartbeats.

@@ -8,7 +8,8 @@
 //!
 //! ```no_run
 //! use paxos_actors::node::bootstrap::InitOptions;
-//! use paxos_actors::{Node, NodeId, StateMachine, init};
+//! use paxos_actors::{Node, NodeId, StateMachine};
+//! use paxos_actors::node::bootstrap::init;
 //!
 //! # async fn start<S: StateMachine>() -> Result<(), Box<dyn std::error::Error>> {
 //! // Once, on one machine: create the cluster's files.
@@ -88,78 +89,84 @@ pub mod http;
 #[doc(hidden)]
 pub mod internal;
 mod legacy;
-pub mod log;
+mod log;
 mod monitor;
 pub mod node;
 mod runtime;
 mod shortage;
 
-pub use database::{DiskStateMachine, OnDisk, ServiceRefusal};
-pub use node::bootstrap::init;
-pub use node::{Node, NodeBuilder, NodeConfig, NodeHandle, NodeOf, PeerConfig};
+pub use crate::database::on_disk::OnDisk;
+pub use crate::database::refusal::ServiceRefusal;
+pub use crate::database::state_machine::DiskStateMachine;
+pub use crate::node::builder::NodeBuilder;
+pub use crate::node::config::NodeConfig;
+pub use crate::node::formation::config::PeerConfig;
+pub use crate::node::handle::NodeHandle;
+pub use crate::node::node_of::NodeOf;
+pub use crate::node::started::Node;
+#[doc(no_inline)]
 pub use paxos_core::{
     Access, AccessContext, Context, Encoding, NodeId, StateMachine, Time, forward_state_machine,
 };
+#[doc(no_inline)]
 pub use paxos_net::{Client, ClientOf};
 
 /// What a service needs besides [`StateMachine`] and [`Context`].
 pub mod service {
+    #[doc(no_inline)]
     pub use paxos_core::{
         EncodingError, Event, IdempotencyKey, Position, Rejection, RestoreError, SessionId,
-        SessionLimits, Slot, migrated,
+        SessionLimits, Slot,
     };
+
+    #[doc(no_inline)]
+    pub use paxos_core::migrated;
 }
 
 /// What a program needs to call a cluster with a [`ClientOf`].
 pub mod client {
+    #[doc(no_inline)]
     pub use paxos_core::{ReadLevel, TopicFilter};
-    pub use paxos_net::client::PeerAccess;
-    pub use paxos_net::pki::{ClusterSecret, VariableError, Variables};
-    pub use paxos_net::wire::PeerList;
+    #[doc(no_inline)]
     pub use paxos_net::{
-        ClientConfig, ClientError, CongestionControl, Credentials, EventOf, EventStream, Read,
-        ReadSource, WatchError, Watched, Watcher,
+        ClientConfig, ClientError, ClusterSecret, CongestionControl, Credentials, EventOf,
+        EventStream, PeerAccess, PeerList, Read, ReadSource, VariableError, Variables, WatchError,
+        Watched, Watcher,
     };
 }
 
 /// Who leads, and how a failed leader is detected and replaced.
 pub mod election {
+    pub use crate::runtime::leadership::Leadership;
+    #[doc(no_inline)]
     pub use paxos_core::{
         Ballot, CampaignOrder, Detector, DetectorChoice, Election, ElectionOptions, ElectionPolicy,
         LeaderChange, PhiOptions,
     };
-
-    pub use crate::runtime::leadership::Leadership;
 }
 
-/// For tests and tools that replace the surroundings of a node, observe it, or wrap a role.
+/// For programs that observe a node, or wrap its election role.
 pub mod driver {
+    pub use crate::runtime::environment::{Environment, NodeStep, Observer};
+    #[doc(no_inline)]
     pub use paxos_core::{
-        Effect, Envelope, HostedRoles, Input, LocalMessage, MemberRole, Message, Role, Status,
+        Effect, Envelope, Input, LocalMessage, MemberRole, Message, Role, Status,
     };
 
-    pub use crate::actors::gateway;
-    pub use crate::runtime::environment::{Environment, NodeStep, Observer, Writes};
-    pub use crate::runtime::{clock, messages};
+    /// The settings of the actor that batches commands.
+    pub mod gateway {
+        pub use crate::config::gateway_options::GatewayOptions;
+    }
 }
 
-// Shorter paths to items that the modules above document.
+// Programs that follow the manual import these from the root.
 #[doc(hidden)]
 pub use {
-    client::*,
-    config::cluster_file::{self, ClusterFile, ClusterFileError},
-    config::{NodeSettings, PublicUrl, StartError, TimerMode, WebOrigin},
-    database::{Database, DatabaseError},
-    driver::*,
-    election::*,
-    node::bootstrap::{
-        self, CLUSTER_FILE, ExtendedInitOptions, InitError, InitOptions, LEASE_LIMITS, Preset,
-        create_node_folder, create_node_folder_at, init_from, init_from_file, init_from_with,
-        init_with, node_folder,
-    },
-    node::{
-        ExternalDetector, Failure, LoggedCommand, Migration, MigrationError, MigrationReport,
-        NotExternal, Published,
-    },
-    service::*,
+    client::{ClientConfig, ClientError, ReadLevel, TopicFilter},
+    config::{ClusterFile, NodeSettings, StartError},
+    driver::{Effect, Envelope, Environment, Input, LocalMessage, NodeStep, Role, Status},
+    election::{Detector, Election, Leadership},
+    node::ExternalDetector,
+    node::bootstrap::{InitOptions, init},
+    service::{Rejection, RestoreError, SessionId, Slot},
 };

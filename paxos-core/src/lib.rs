@@ -54,7 +54,7 @@
 //! A role can also be used alone:
 //!
 //! ```
-//! use paxos_core::roles::acceptor::AcceptorReply;
+//! use paxos_core::internal::AcceptorReply;
 //! use paxos_core::{Acceptor, AcceptorMessage, Ballot, NodeId, Slot, Time, Value};
 //!
 //! let n1 = NodeId(1);
@@ -79,91 +79,50 @@
 //! `acceptor`, `proposer` and `learner` in `roles`. Paragraphs that begin with "Invariant:" state
 //! the rules that safety depends on.
 
-pub mod ancestry;
-pub mod base;
-pub mod cluster;
+mod ancestry;
+mod base;
+mod cluster;
 mod drops;
-pub mod encoding;
+mod encoding;
 mod forwarding;
 #[doc(hidden)]
 pub mod internal;
-pub mod legacy;
-pub mod protocol;
-pub mod roles;
-pub mod service;
-pub mod upkeep;
-
-pub use base::ids::{Ballot, NodeId, Slot, Time};
-pub use encoding::Encoding;
-pub use protocol::effect::{Effect, Input, Role};
-pub use roles::acceptor::Acceptor;
-pub use roles::election::Election;
-pub use roles::learner::Learner;
-pub use roles::proposer::Proposer;
-pub use roles::snapshot_sync::SnapshotSync;
-pub use service::access::{Access, AccessContext};
-pub use service::context::{ContextSavepoint, SavedContext};
-pub use service::replica::Replica;
-pub use service::state_machine::{Context, StateMachine};
-pub use upkeep::Upkeep;
-
-// Shorter paths to items that the modules above document.
+mod legacy;
+mod protocol;
+mod roles;
 #[doc(hidden)]
-pub use {
-    ancestry::{ForkCheck, LostData, RunAncestry},
-    base::duration::{format_duration, parse_duration},
-    base::ids::{ClusterId, IdempotencyKey, Manifest, Origin, SessionId},
-    base::random::Random,
-    base::{FrameworkVersion, Life, VersionEnvelope},
-    base::{duration, ids, payload, random},
-    cluster::membership::hosted_roles::HostedRoles,
-    cluster::membership::{
-        Configurations, Member, MemberRole, Membership, Reconfigure, SessionLimits,
-    },
-    cluster::quorums::Quorums,
-    cluster::status::Status,
-    cluster::{LeaseChange, LeaseSetting},
-    cluster::{LinkMeasurement, Measurements},
-    cluster::{membership, quorums, status},
-    encoding::EncodingError,
-    legacy::migrated,
-    protocol::RoundId,
-    protocol::announcement::Announcement,
-    protocol::announcement::ServiceTypes,
-    protocol::digests::Digests,
-    protocol::digests::LogDigest,
-    protocol::digests::StateDigest,
-    protocol::effect::{ElectionPhase, LeaderChange, MembershipStatus, Persist, Refusal},
-    protocol::entry::ClusterEntry,
-    protocol::key_limits::KeyLimits,
-    protocol::key_limits::KeyLimitsChange,
-    protocol::key_limits::KeyUsage,
-    protocol::local::{DiskCondition, LocalMessage, ReadLevel, Resignation, Restored},
-    protocol::message::{
-        AcceptorMessage, ElectionMessage, Heartbeat, LearnerMessage, Promise, ProposerMessage,
-        SnapshotMessage,
-    },
-    protocol::record::{PeerRun, Record, Recovered, Synced},
-    protocol::routing::{Envelope, Lane, Message, RoleKind, receivers},
-    protocol::upkeep_message::UpkeepMessage,
-    protocol::value::{Batch, Proposal, Value},
-    protocol::{effect, local, message, record, routing, value},
-    protocol::{entry::BatchContent, fork::Fork, lineage::Lineage, upkeep_message::HistoryReport},
-    roles::acceptor::AcceptorOptions,
-    roles::election::detector::Detector,
-    roles::election::detector::phi::PhiOptions,
-    roles::election::{CampaignOrder, DetectorChoice, ElectionOptions, ElectionPolicy},
-    roles::learner::LearnerOptions,
-    roles::proposer::ProposerOptions,
-    roles::snapshot_sync::SnapshotSyncOptions,
-    service::batch::Operation,
-    service::batch::Undecodable,
-    service::event_buffer::{EventBuffer, EventBufferOptions, Page},
-    service::events::{Event, Position, TopicFilter},
-    service::rejection::Rejection,
-    service::replica::{AcceptedEncodings, Applied, Outcome},
-    service::snapshot_schedule::SnapshotSchedule,
-    service::state_machine::RestoreError,
-    upkeep::{Announcer, LeaseTuner, Upgrader},
-    upkeep::{DivergedPart, Divergence, DivergenceCheck},
+pub mod service;
+mod upkeep;
+
+pub use crate::base::ids::{Ballot, IdempotencyKey, NodeId, SessionId, Slot, Time};
+pub use crate::base::random::Random;
+pub use crate::base::version::FrameworkVersion;
+pub use crate::cluster::membership::{
+    Configurations, Member, MemberRole, Membership, SessionLimits,
 };
+pub use crate::cluster::role_kind::RoleKind;
+pub use crate::cluster::status::Status;
+pub use crate::encoding::{Encoding, EncodingError};
+pub use crate::protocol::effect::{Effect, Input, LeaderChange, Persist, Role};
+pub use crate::protocol::local::{LocalMessage, ReadLevel};
+pub use crate::protocol::message::{AcceptorMessage, LearnerMessage, ProposerMessage};
+pub use crate::protocol::routing::{Envelope, Message, receivers};
+pub use crate::protocol::value::{Proposal, Value};
+pub use crate::roles::acceptor::Acceptor;
+pub use crate::roles::election::Election;
+pub use crate::roles::election::axes::{CampaignOrder, DetectorChoice};
+pub use crate::roles::election::detector::Detector;
+pub use crate::roles::election::detector::phi::PhiOptions;
+pub use crate::roles::election::options::{ElectionOptions, ElectionPolicy};
+pub use crate::roles::learner::Learner;
+pub use crate::roles::proposer::{Proposer, ProposerOptions};
+pub use crate::service::access::{Access, AccessContext};
+pub use crate::service::context::Context;
+pub use crate::service::events::{Event, Position, TopicFilter};
+pub use crate::service::rejection::Rejection;
+pub use crate::service::state_machine::{RestoreError, StateMachine};
+
+/// What [`StateMachine::migrate`] needs to convert data of format 2.
+pub mod migrated {
+    pub use crate::legacy::migrated::{StoredPart, convert};
+}

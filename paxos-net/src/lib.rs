@@ -66,10 +66,11 @@
 //! # Making a certificate
 //!
 //! ```
-//! use paxos_core::base::ids::{ClusterId, NodeId};
+//! use paxos_core::internal::ClusterId;
+//! use paxos_core::NodeId;
 //! use paxos_net::Credentials;
-//! use paxos_net::pki::authority::Authority;
-//! use paxos_net::pki::identity::Identity;
+//! use paxos_net::internal::Authority;
+//! use paxos_net::internal::Identity;
 //!
 //! # fn main() -> Result<(), Box<dyn std::error::Error>> {
 //! let cluster = ClusterId(0x5eed);
@@ -80,41 +81,33 @@
 //! ```
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
-pub mod client;
-pub mod endpoint;
+mod client;
+mod endpoint;
 #[doc(hidden)]
 pub mod internal;
 mod legacy;
-pub mod pki;
-pub mod transport;
-pub mod wire;
+mod pki;
+mod transport;
+mod wire;
 
-pub use client::{
-    Client, ClientConfig, ClientError, ClientOf, EventOf, EventStream, Read, WatchError, Watched,
-    Watcher,
-};
-pub use pki::credentials::Credentials;
+pub use crate::client::client_of::ClientOf;
+pub use crate::client::error::ClientError;
+pub use crate::client::event_stream::{EventOf, EventStream, WatchError};
+pub use crate::client::health::ClusterHealth;
+pub use crate::client::lease::LeaseStatus;
+pub use crate::client::peer_access::PeerAccess;
+pub use crate::client::read::{Read, ReadSource};
+pub use crate::client::watcher::{Watched, Watcher};
+pub use crate::client::{Client, ClientConfig};
+pub use crate::pki::credentials::{Credentials, CredentialsError};
+pub use crate::pki::secret::ClusterSecret;
+pub use crate::pki::variables::{VariableError, Variables};
+pub use crate::transport::congestion::CongestionControl;
+pub use crate::wire::finding::{HealthFinding, Severity, Symptom};
+pub use crate::wire::peer_list::PeerList;
+pub use crate::wire::protocol::status::NodeStatus;
 
-// Shorter paths to items that the modules above document.
-#[doc(hidden)]
-pub use {
-    client::ReadSource,
-    endpoint::counts::{self, EndpointReport},
-    endpoint::link::{self, AddressSource, Link, Links},
-    endpoint::service::{self, Caller, Replies, Service},
-    endpoint::{BindError, Endpoint, EndpointConfig, TransportOptions},
-    pki::authority::{self, Authority},
-    pki::certs::{self, CertsError, Leaf},
-    pki::credentials::{self, CertificateReport, CredentialsError, Serial},
-    pki::identity::{self, Identity, IdentityError, IdentityRole, is_admin},
-    pki::{HostName, InvalidHostName},
-    transport::limits::{self, Limits},
-    transport::network::{self, Entropy, Network, Sockets},
-    transport::{CongestionControl, dial, https, tls},
-    wire::codec::{self, Codec, Protocol},
-    wire::{
-        CatchUpProgress, CatchUpStep, CommandRate, FailedCommand, HealthFinding, HeartbeatPage,
-        NetworkDetails, NodeStatus, ReceivedHeartbeat, Severity, Symptom, Versions, frame,
-        protocol,
-    },
-};
+/// The reasons of a node for refusing a call.
+pub mod protocol {
+    pub use crate::wire::protocol::client::Refused;
+}

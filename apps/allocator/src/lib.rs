@@ -4,6 +4,7 @@ use std::ffi::c_long;
 
 use libmimalloc_sys::{mi_option_set_default, mi_option_t};
 
+#[doc(no_inline)]
 pub use mimalloc::MiMalloc;
 
 /// `mi_option_purge_delay` in `mimalloc.h`. The bindings have no name for it.

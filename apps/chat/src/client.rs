@@ -3,7 +3,7 @@
 use std::time::{Duration, SystemTime};
 
 use paxos_actors::client::ReadLevel;
-use paxos_net::client::{Client, ClientError, Read};
+use paxos_net::{Client, ClientError, Read};
 
 use crate::machine::{Answer, ChatCommand, ChatError, ChatService, MessageIds, Query, RoomSummary};
 use crate::member_lists::{WHOLE_LIST, list_name};

@@ -3,9 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use paxos_actors::client::ReadLevel;
-use paxos_core::cluster::membership::Member;
-use paxos_core::{NodeId, Slot};
-use paxos_net::client::{Client, ClientConfig, ClientError};
+use paxos_core::{Member, NodeId, Slot};
+use paxos_net::{Client, ClientConfig, ClientError};
 use serde::Serialize;
 use tokio::task::JoinSet;
 

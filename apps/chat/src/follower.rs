@@ -7,7 +7,7 @@ use std::time::Duration;
 use paxos_actors::client::ReadLevel;
 use paxos_actors::service::Position;
 use paxos_core::Slot;
-use paxos_net::client::{Client, ClientConfig, ClientError, Read, ReadSource, Watched, Watcher};
+use paxos_net::{Client, ClientConfig, ClientError, Read, ReadSource, Watched, Watcher};
 use tokio::time::sleep;
 
 use crate::client::history;

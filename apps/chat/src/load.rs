@@ -8,12 +8,10 @@ use std::time::Duration;
 
 use anyhow::{Context, bail};
 use parking_lot::Mutex;
-use paxos_app::timeline::Timeline;
+use paxos_app::internal::Timeline;
 use paxos_core::NodeId;
-use paxos_net::Credentials;
-use paxos_net::client::{Client, ClientConfig, ClientError};
-use paxos_net::pki::authority::Authority;
-use paxos_net::pki::identity::Identity;
+use paxos_net::internal::{Authority, Identity};
+use paxos_net::{Client, ClientConfig, ClientError, Credentials};
 use serde::Serialize;
 use tokio::sync::watch;
 use tokio::task::JoinSet;

@@ -3,14 +3,14 @@
 use std::collections::BTreeSet;
 
 use paxos_core::AccessContext;
-use paxos_core::base::ids::ClusterId;
-use paxos_net::pki::identity::Identity;
+use paxos_core::internal::ClusterId;
+use paxos_net::internal::Identity;
 
 /// Maximum number of members of a room.
 pub const MEMBERS_MAX: usize = 500;
 
 /// Maximum length of the name in the identity of a member, in bytes.
-pub const MEMBER_NAME_MAX: usize = 128;
+pub(crate) const MEMBER_NAME_MAX: usize = 128;
 
 /// The identities without a role: HTTP callers without a name, and the code within a node.
 const UNNAMED: [&str; 2] = ["http", "app"];

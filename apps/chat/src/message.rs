@@ -82,7 +82,7 @@ impl ChatMessage {
 /// The hash of a message and all earlier ones: FNV-1a, continued from `before`, the previous hash.
 /// It detects accidental differences, not deliberate ones. Each step is invertible, so two
 /// different hashes stay different when the same messages follow.
-pub fn chained(before: u64, message: &ChatMessage) -> u64 {
+pub(crate) fn chained(before: u64, message: &ChatMessage) -> u64 {
     let ChatMessage { id, author, said_at, text, chain: _ } = message;
     let hash = [*id, *said_at, author.len() as u64, text.len() as u64]
         .iter()

@@ -7,17 +7,17 @@ use serde::{Deserialize, Serialize};
 use crate::message::{CHAIN_BEGINS, ChatMessage, Line, RESTORED_ID_MIN, chained};
 
 /// Maximum number of messages in a room. Beyond it, the oldest ones are deleted.
-pub const ROOM_MESSAGES_MAX: usize = 100_000;
+pub(crate) const ROOM_MESSAGES_MAX: usize = 100_000;
 
 /// Maximum size of a room in bytes, by [`ChatMessage::size`]. Beyond it, the oldest messages are
 /// deleted.
-pub const ROOM_BYTES_MAX: u64 = 8 << 20;
+pub(crate) const ROOM_BYTES_MAX: u64 = 8 << 20;
 
 /// Maximum number of messages in one page.
 pub const PAGE_MESSAGES_MAX: usize = 500;
 
 /// Maximum size of a page in bytes, by [`ChatMessage::size`]. A single message always fits.
-pub const PAGE_BYTES_MAX: u64 = 256 << 10;
+pub(crate) const PAGE_BYTES_MAX: u64 = 256 << 10;
 
 /// A room with its newest messages.
 ///

@@ -8,7 +8,7 @@ use paxos_actors::client::ReadLevel;
 use paxos_actors::http::{
     Arguments, HttpCaller, HttpError, ReadParameter, Routes, ServerEvent, answer, answer_from,
 };
-use paxos_net::client::{Client, ClientError, Watched, Watcher};
+use paxos_net::{Client, ClientError, Watched, Watcher};
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, OpenApi, ToSchema};
 

@@ -46,21 +46,26 @@
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
 mod cli;
+mod demo;
 #[doc(hidden)]
-pub mod demo;
+pub mod internal;
 mod local_cluster;
 mod program;
 mod subcommands;
 
-#[doc(hidden)]
-pub use cli::timeline;
-pub use cli::{
-    app, escape, exit, logging, options, outage, output, policy, signals, stderr, timestamp,
-};
-#[doc(hidden)]
-pub use local_cluster::{children, ports};
-pub use program::{Program, main, program};
-pub use subcommands::{
-    backup, certs, commands, dash, doctor, drops, init, keys, leader, lease, log, members, migrate,
-    serve, snapshot, status, versions,
-};
+pub use crate::program::{Program, main, program};
+
+/// Exit codes, and errors that have one.
+pub mod exit {
+    pub use crate::cli::exit::{Exit, Fault};
+}
+
+/// The options with which a subcommand reaches a cluster.
+pub mod options {
+    pub use crate::cli::options::{Common, ReadOption};
+}
+
+/// Results on stdout, as text or JSON.
+pub mod output {
+    pub use crate::cli::output::{Output, OutputFormat};
+}

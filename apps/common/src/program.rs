@@ -12,7 +12,8 @@ use clap::{ArgMatches, Args, Command, FromArgMatches, Subcommand};
 use paxos_actors::http::{
     HttpCallerOf, HttpError, HttpLogin, LoginResult, Method, RouteInput, RouteOutput, Routes,
 };
-use paxos_actors::{ClientOf, DiskStateMachine, NodeBuilder, NodeHandle, NodeOf, OnDisk, Preset};
+use paxos_actors::node::bootstrap::Preset;
+use paxos_actors::{ClientOf, DiskStateMachine, NodeBuilder, NodeHandle, NodeOf, OnDisk};
 use paxos_core::StateMachine;
 
 use crate::cli::exit::Exit;

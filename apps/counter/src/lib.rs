@@ -8,6 +8,7 @@
 
 mod legacy;
 mod load_test;
+#[doc(hidden)]
 pub mod machine;
 
 pub use machine::{Answer, CounterCommand, CounterError, CounterService, Query};

@@ -19,7 +19,7 @@ use crate::legacy;
 pub const NAME_MAX: usize = 256;
 
 /// Maximum number of counters. Together with [`NAME_MAX`] it limits the size of the state.
-pub const COUNTERS_MAX: usize = 1_000_000;
+pub(crate) const COUNTERS_MAX: usize = 1_000_000;
 
 /// Maximum number of counters in one answer to [`Query::List`].
 pub const PAGE_MAX: usize = 1_000;

@@ -6,9 +6,9 @@ use std::str::FromStr;
 use clap::Args;
 use paxos_actors::service::SessionId;
 use paxos_app::exit::{Exit, Fault};
+use paxos_app::internal::with_stuck_service;
 use paxos_app::options::Common;
-use paxos_app::outage::with_stuck_service;
-use paxos_net::client::ClientError;
+use paxos_net::ClientError;
 
 use counter::{CounterCommand, CounterError, CounterService};
 

@@ -35,6 +35,7 @@ use std::ops::RangeInclusive;
 use std::process::ExitCode;
 use std::time::Duration;
 
+#[doc(no_inline)]
 pub use paxos_core::{Detector, NodeId, Time};
 
 use crate::setup::detector::{Family, OwnDetector};

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::{Mutex, MutexGuard};
 use paxos_core::ReadLevel;
-use paxos_net::client::{Client, ClientConfig, ClientError};
+use paxos_net::{Client, ClientConfig, ClientError};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, sleep_until};
 
@@ -98,6 +98,7 @@ impl CountingClients {
     }
 
     /// The number of acknowledged increments so far.
+    #[doc(hidden)]
     pub fn acknowledged(&self) -> u64 {
         self.run.recorder().acknowledged()
     }
@@ -108,7 +109,7 @@ impl CountingClients {
     }
 
     /// Sets the number of kills so far. Operations wait for late kills.
-    pub fn set_kills(&self, kills: u64) {
+    pub(crate) fn set_kills(&self, kills: u64) {
         self.run.kills.store(kills, Ordering::Relaxed);
     }
 
@@ -116,7 +117,7 @@ impl CountingClients {
     ///
     /// # Errors
     /// The first error of a client.
-    pub fn are_done(&mut self) -> anyhow::Result<bool> {
+    pub(crate) fn are_done(&mut self) -> anyhow::Result<bool> {
         while let Some(client) = self.working.try_join_next() {
             self.idle.push(client??);
         }
@@ -140,7 +141,7 @@ impl CountingClients {
     ///
     /// # Errors
     /// The first permanent error of a client.
-    pub async fn read_and_close<S: CountingService>(self) -> anyhow::Result<Vec<u64>> {
+    pub(crate) async fn read_and_close<S: CountingService>(self) -> anyhow::Result<Vec<u64>> {
         let mut values = Vec::new();
         for client in self.idle {
             values.extend(client.operate::<S>(Action::Get).await?);

@@ -3,8 +3,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::bail;
-use paxos_app::children::Children;
-use paxos_app::timeline::Timeline;
+use paxos_app::internal::{Children, Timeline};
 use paxos_core::NodeId;
 use serde::Serialize;
 
@@ -74,6 +73,7 @@ impl<'a> LeaderKiller<'a> {
     ///
     /// # Errors
     /// If a node does not restart, or exits by itself.
+    #[doc(hidden)]
     pub async fn finish(mut self) -> anyhow::Result<LeaderKills> {
         self.restart().await?;
         self.observe_leader().await?;

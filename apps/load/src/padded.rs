@@ -12,7 +12,7 @@ use std::{env, io};
 
 use bytes::Bytes;
 use paxos_core::{Access, AccessContext, Context, StateMachine, Time};
-use paxos_net::pki::Variables;
+use paxos_net::Variables;
 use serde::{Deserialize, Serialize};
 
 /// Nodes and clients with this environment variable use padded commands.

@@ -2,11 +2,10 @@
 
 use std::time::Duration;
 
-use paxos_app::children::{Children, Layout};
+use paxos_app::internal::{Children, Layout, PolicyOptions};
 use paxos_app::options::Common;
-use paxos_app::policy::PolicyOptions;
 use paxos_core::StateMachine;
-use paxos_net::client::ClientConfig;
+use paxos_net::ClientConfig;
 
 /// Timeout for the first election in a cluster that the command starts.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(60);

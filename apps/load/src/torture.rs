@@ -6,14 +6,11 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use paxos_app::app::block_on;
 use paxos_app::exit::{Exit, Fault};
+use paxos_app::internal::{PolicyOptions, Signals, Timeline, block_on, grouped, stdin_closed};
 use paxos_app::options::Common;
 use paxos_app::output::Output;
-use paxos_app::policy::PolicyOptions;
-use paxos_app::signals::{Signals, stdin_closed};
-use paxos_app::timeline::{Timeline, grouped};
-use paxos_core::parse_duration;
+use paxos_core::internal::parse_duration;
 use serde::Serialize;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
@@ -285,7 +282,7 @@ mod tests {
         let last: Vec<_> = text.lines().rev().take(2).collect();
         assert_eq!(last[1], "kills 4, leader changes 3, longest gap 812 ms");
         assert_eq!(last[0], "acknowledged 3, counter 3, lost 0, doubled 0");
-        let json = paxos_app::output::json(&report).unwrap();
+        let json = paxos_app::internal::json(&report).unwrap();
         let start = r#"{"v":1,"kills":4,"leader_changes":3,"longest_gap_ms":812,"acknowledged":3,"#;
         assert!(json.starts_with(start), "{json}");
     }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use paxos_actors::http::HttpError;
 use paxos_actors::service::IdempotencyKey;
-use paxos_app::options::parse_seconds;
+use paxos_app::internal::parse_seconds;
 use paxos_net::{Client, ClientError};
 use serde::Deserialize;
 use utoipa::ToSchema;

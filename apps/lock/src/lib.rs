@@ -13,20 +13,29 @@
 //! | [`client`] | the client library: a guard reports when its lock is lost |
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
+#[doc(hidden)]
 pub mod client;
+#[doc(hidden)]
 pub mod client_info;
+#[doc(hidden)]
 pub mod error;
+#[doc(hidden)]
 pub mod event;
 mod expiry;
 mod ids;
 mod last_start;
 mod legacy;
 mod limits;
+#[doc(hidden)]
 pub mod locks;
+#[doc(hidden)]
 pub mod machine;
 mod restore_wait;
+#[doc(hidden)]
 pub mod session_times;
+#[doc(hidden)]
 pub mod sessions;
+#[doc(hidden)]
 pub mod starts;
 #[cfg(test)]
 mod tests;
@@ -34,7 +43,8 @@ mod tests;
 pub use client::{AcquireError, AcquireOptions, Guard, LockClient, Loss, Wait};
 pub use client_info::ClientInfo;
 pub use error::LockServiceError;
+pub use event::LockEvent;
 pub use locks::{IfHeld, LockMode, LockState};
-pub use machine::{Answer, Done, LockCommand, LockServiceV2, Query};
+pub use machine::{Answer, Done, LockCommand, LockServiceV2, LockView, Query};
 pub use session_times::{LockSession, SessionTimes, Token};
 pub use starts::Period;

@@ -26,7 +26,7 @@ use crate::starts::{CurrentGrant, LastStart, StartRequest, StartTable};
 /// Maximum number of locks or waiting sessions in one answer.
 pub const PAGE_MAX: usize = 256;
 /// Maximum number of holders of a lock in an answer.
-pub const HOLDERS_SHOWN_MAX: usize = 16;
+pub(crate) const HOLDERS_SHOWN_MAX: usize = 16;
 
 /// A command of the lock service. Every successful command except `Close` renews the session that
 /// it names.

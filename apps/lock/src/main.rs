@@ -10,7 +10,7 @@ use std::process::ExitCode;
 use clap::Subcommand;
 use paxos_actors::driver::gateway::GatewayOptions;
 use paxos_actors::election::{ElectionOptions, ElectionPolicy};
-use paxos_actors::log::SnapshotOptions;
+use paxos_actors::internal::SnapshotOptions;
 use paxos_actors::node::bootstrap::Preset;
 use paxos_app::Program;
 use paxos_app::output::Output;

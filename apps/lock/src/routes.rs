@@ -6,11 +6,11 @@ use std::time::Duration;
 use actix_web::http::StatusCode;
 use actix_web::web::{Path, ServiceConfig, delete, get, post, put};
 use actix_web::{HttpRequest, HttpResponse};
-use paxos_actors::client::ClientError;
-use paxos_actors::client::{ReadLevel, TopicFilter};
+use paxos_actors::client::{ClientError, ReadLevel, TopicFilter};
 use paxos_actors::http::{
-    Arguments, HttpCaller, HttpError, ReadParameter, Routes, WithSource, answer, answer_from,
+    Arguments, HttpCaller, HttpError, ReadParameter, Routes, answer, answer_from,
 };
+use paxos_actors::internal::WithSource;
 use paxos_actors::service::Rejection;
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, OpenApi, ToSchema};
@@ -361,7 +361,7 @@ async fn show(
     let current = async move |_: &_| {
         let read = locks.show(&name, level).await?;
         let source = read.source;
-        Ok(paxos_net::client::Read { answer: Change::State(read.answer), source })
+        Ok(paxos_net::Read { answer: Change::State(read.answer), source })
     };
     caller.follow(topic, current, |event| Change::Event { event })
 }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use paxos_core::{Context, Time};
-use paxos_net::pki::identity::is_admin;
+use paxos_net::internal::is_admin;
 use serde::{Deserialize, Serialize};
 
 use crate::client_info::ClientInfo;

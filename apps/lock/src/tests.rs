@@ -4,9 +4,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use paxos_actors::service::{Rejection, SessionId};
-use paxos_core::service::batch::Operation;
-use paxos_core::service::replica::Outcome;
-use paxos_core::{Replica, StateMachine, Time};
+use paxos_core::internal::{Operation, Outcome, Replica};
+use paxos_core::{StateMachine, Time};
 use paxos_testkit::Driver;
 
 use crate::machine::{Done, LockCommand, LockServiceV2, Query};

@@ -22,7 +22,8 @@ mod worker;
 
 use std::time::Duration;
 
-use paxos_actors::{InitOptions, Node, NodeBuilder, NodeId, NodeOf, PeerConfig, init};
+use paxos_actors::node::bootstrap::{InitOptions, init};
+use paxos_actors::{Node, NodeBuilder, NodeId, NodeOf, PeerConfig};
 use tokio::net::TcpListener;
 use tokio::time::timeout;
 

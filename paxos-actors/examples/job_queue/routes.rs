@@ -4,9 +4,10 @@ use axum::extract::{Path, State};
 use axum::http::{HeaderMap, StatusCode};
 use axum::routing::{get, post};
 use axum::{Json, Router};
+use paxos_actors::NodeOf;
+use paxos_actors::client::ClientError;
 use paxos_actors::node::{HealthFinding, Severity};
 use paxos_actors::service::IdempotencyKey;
-use paxos_actors::{ClientError, NodeOf};
 use serde_json::{Value, json};
 
 use crate::queue::{Command, Job, Queue};

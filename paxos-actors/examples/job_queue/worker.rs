@@ -2,7 +2,8 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use paxos_actors::{ClientError, ClientOf, ReadLevel, TopicFilter};
+use paxos_actors::ClientOf;
+use paxos_actors::client::{ClientError, ReadLevel, TopicFilter};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 

@@ -52,7 +52,9 @@ mod system;
 mod transaction;
 mod tree;
 
+#[doc(no_inline)]
 pub use paxos_actors::ServiceRefusal;
+#[doc(no_inline)]
 pub use paxos_actors::database::{QueryContext, QueryLimits};
 
 pub use self::export::KvView;

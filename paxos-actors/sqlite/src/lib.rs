@@ -73,8 +73,11 @@ mod unused_space;
 mod values;
 mod writer;
 
+#[doc(no_inline)]
 pub use paxos_actors::ServiceRefusal;
+#[doc(no_inline)]
 pub use paxos_actors::database::{QueryContext, QueryLimits};
+#[doc(no_inline)]
 pub use rusqlite::{self, Row, ToSql, named_params, params};
 
 pub use self::budget::VALUE_MAX;

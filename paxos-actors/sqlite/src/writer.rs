@@ -13,7 +13,8 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
 use paxos_actors::{Context, ServiceRefusal};
-use paxos_core::{FrameworkVersion, SavedContext, SessionId, Slot, Time};
+use paxos_core::internal::SavedContext;
+use paxos_core::{FrameworkVersion, SessionId, Slot, Time};
 use rusqlite::Connection;
 use rustix::fs::{Access, access};
 use twox_hash::XxHash3_64;

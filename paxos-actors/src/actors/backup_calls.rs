@@ -1,8 +1,8 @@
 //! Answers the calls of a continuous backup.
 
 use paxos_core::internal::HistoryMark;
-use paxos_net::protocol::{Refused, Response};
-use paxos_net::wire::{BackupProgress, LogPage, LogPageRequest};
+use paxos_net::internal::{BackupProgress, LogPage, LogPageRequest, Response};
+use paxos_net::protocol::Refused;
 
 use crate::log::LogReaderId;
 use crate::runtime::chosen_log::ChosenRead;

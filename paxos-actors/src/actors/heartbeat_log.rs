@@ -3,8 +3,9 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use paxos_core::{Heartbeat, LinkMeasurement, NodeId, Time};
-use paxos_net::{HeartbeatPage, ReceivedHeartbeat};
+use paxos_core::internal::{Heartbeat, LinkMeasurement};
+use paxos_core::{NodeId, Time};
+use paxos_net::internal::{HeartbeatPage, ReceivedHeartbeat};
 
 /// The number of heartbeats that are kept.
 const HEARTBEATS_MAX: usize = 4096;

@@ -11,19 +11,18 @@ use std::time::Duration;
 
 use actix::Recipient;
 use parking_lot::Mutex;
-use paxos_core::internal::CommandPlace;
-use paxos_core::membership::MEMBERS_MAX;
-use paxos_core::upkeep::{SettingRefusal, UpkeepInput};
-use paxos_core::{
-    ClusterEntry, ElectionMessage, FrameworkVersion, Heartbeat, Life, LocalMessage, LostData,
-    MembershipStatus, Message, NodeId, PeerRun, RunAncestry, SnapshotMessage, Synced, Time,
+use paxos_core::internal::{
+    ClusterEntry, CommandPlace, ElectionMessage, Heartbeat, Life, LostData, MEMBERS_MAX,
+    MembershipStatus, PeerRun, RunAncestry, SettingRefusal, SnapshotMessage, Synced, UpkeepInput,
     UpkeepMessage,
 };
-use paxos_net::internal::FailurePage;
-use paxos_net::protocol::{
-    Call, ClientRequest, ClientResponse, Hello, PeerRefusal, Refused, Relay, Response,
+use paxos_core::{FrameworkVersion, LocalMessage, Message, NodeId, Time};
+use paxos_net::NodeStatus;
+use paxos_net::internal::{
+    Call, Caller, ClientRequest, ClientResponse, FailurePage, Hello, NetworkDetails, PeerRefusal,
+    Relay, Response, Service, is_admin,
 };
-use paxos_net::{Caller, NetworkDetails, NodeStatus, Service, is_admin};
+use paxos_net::protocol::Refused;
 use tokio::sync::oneshot;
 
 use self::vote_limit::VoteLimit;
@@ -517,7 +516,7 @@ fn check_version(hello: &Hello, required: FrameworkVersion) -> Result<(), PeerRe
 
 #[cfg(test)]
 mod tests {
-    use paxos_core::ClusterId;
+    use paxos_core::internal::ClusterId;
 
     use super::*;
 

@@ -16,8 +16,8 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use actix::{Actor, ActorContext, AsyncContext, Context, Handler, SpawnHandle};
-use paxos_core::upkeep::UpkeepInput;
-use paxos_core::{DiskCondition, Envelope, LocalMessage, Message, Record, Synced};
+use paxos_core::internal::{DiskCondition, Record, Synced, UpkeepInput};
+use paxos_core::{Envelope, LocalMessage, Message};
 
 use self::promises::PromiseReads;
 use self::queue::{Job, Queue, SyncGroup};
@@ -474,16 +474,16 @@ pub(crate) mod tests {
     use std::collections::BTreeMap;
     use std::sync::{Arc, OnceLock};
 
-    use paxos_core::upkeep::UpkeepStatus;
+    use paxos_core::internal::{Batch, ClusterId, ForkCheck, PeerRun, UpkeepStatus};
     use paxos_core::{
-        Ballot, Batch, ClusterId, ForkCheck, FrameworkVersion, MemberRole, Membership, NodeId,
-        PeerRun, Persist, Slot, Time, Value,
+        Ballot, FrameworkVersion, MemberRole, Membership, NodeId, Persist, Slot, Time, Value,
     };
     use tokio::sync::mpsc::unbounded_channel;
     use tokio::sync::oneshot;
 
     use super::*;
-    use crate::log::{DataIdentity, LogOptions, MemoryDisk, format};
+    use crate::log::memory::MemoryDisk;
+    use crate::log::{DataIdentity, LogOptions, format};
     use crate::runtime::backups::KnownBackups;
     use crate::runtime::chosen_log::ChosenLog;
     use crate::runtime::clock::Clock;

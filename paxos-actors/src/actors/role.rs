@@ -2,8 +2,7 @@
 //! rules.
 
 use actix::{Actor, ActorContext, Context, Handler};
-use paxos_core::protocol::LogFetch;
-use paxos_core::upkeep::UpkeepInput;
+use paxos_core::internal::{LogFetch, UpkeepInput};
 use paxos_core::{Effect, Envelope, Input, Role, RoleKind};
 
 use super::deadline::DeadlineTimer;
@@ -189,16 +188,17 @@ mod tests {
     use std::sync::Arc;
 
     use actix::AsyncContext;
+    use paxos_core::internal::{Batch, ClusterId, Record, Recovered, Restored};
     use paxos_core::{
-        Ballot, Batch, ClusterId, Configurations, Learner, MemberRole, Membership, NodeId, Record,
-        Recovered, Restored, Slot, Time, Value,
+        Ballot, Configurations, Learner, MemberRole, Membership, NodeId, Slot, Time, Value,
     };
     use tokio::sync::oneshot;
 
     use super::*;
     use crate::actors::log::LogActor;
     use crate::actors::log::tests::router;
-    use crate::log::{DataIdentity, Log, LogOptions, MemoryDisk, format};
+    use crate::log::memory::MemoryDisk;
+    use crate::log::{DataIdentity, Log, LogOptions, format};
     use crate::runtime::chosen_log::{ChosenLog, ChosenRead};
     use crate::runtime::environment::Writes;
     use crate::runtime::router::Router;

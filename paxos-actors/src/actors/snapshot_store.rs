@@ -13,11 +13,8 @@ use std::sync::Arc;
 
 use actix::{Message, Recipient};
 use parking_lot::{Mutex, MutexGuard};
-use paxos_core::internal::CommandPlace;
-use paxos_core::upkeep::UpkeepInput;
-use paxos_core::{
-    Configurations, Effect, LocalMessage, Manifest, RestoreError, Restored, Slot, Value,
-};
+use paxos_core::internal::{CommandPlace, Manifest, Restored, UpkeepInput};
+use paxos_core::{Configurations, Effect, LocalMessage, RestoreError, Slot, Value};
 
 use self::chunks::ChunkSender;
 use self::creation::LiveState;

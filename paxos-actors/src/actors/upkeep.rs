@@ -4,8 +4,10 @@
 use std::time::Duration;
 
 use actix::{Actor, ActorContext, Context, Handler, Recipient};
-use paxos_core::upkeep::{Paths, Readings, UpkeepEffect, UpkeepInput};
-use paxos_core::{Effect, Input, Measurements, NodeId, RoleKind, Time, Upkeep, format_duration};
+use paxos_core::internal::{
+    Measurements, Paths, Readings, Upkeep, UpkeepEffect, UpkeepInput, format_duration,
+};
+use paxos_core::{Effect, Input, NodeId, RoleKind, Time};
 
 use super::deadline::DeadlineTimer;
 use super::role::MAILBOX;

@@ -3,9 +3,10 @@
 use std::sync::Arc;
 
 use paxos_core::NodeId;
-use paxos_core::internal::{CommandPlace, DropGate, DropMessage, DropOutput, DropStatus};
-use paxos_core::upkeep::UpkeepInput;
-use paxos_net::FailedCommand;
+use paxos_core::internal::{
+    CommandPlace, DropGate, DropMessage, DropOutput, DropStatus, UpkeepInput,
+};
+use paxos_net::internal::FailedCommand;
 
 use super::Applier;
 use super::host::{ApplyHost, ApplyOutput, ApplyTimer};
@@ -34,7 +35,7 @@ impl Applier {
     ///
     /// # Errors
     /// If the gate cannot store its note.
-    pub fn poll_gate(&mut self, host: &mut dyn ApplyHost) -> Result<(), ApplyError> {
+    pub(crate) fn poll_gate(&mut self, host: &mut dyn ApplyHost) -> Result<(), ApplyError> {
         let framework = self.replica.framework_version();
         if !self.will_poll() && self.gate().needs_polls(framework) {
             let now = host.now();

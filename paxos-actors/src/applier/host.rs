@@ -3,9 +3,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use paxos_core::internal::CommandPlace;
-use paxos_core::upkeep::UpkeepInput;
-use paxos_core::{Applied, Rejection, Slot, Time, Value};
+use paxos_core::internal::{Applied, CommandPlace, UpkeepInput};
+use paxos_core::{Rejection, Slot, Time, Value};
 
 use super::store::StateStore;
 use crate::runtime::service::{AnyReplica, ApplyError, SlotWatch};

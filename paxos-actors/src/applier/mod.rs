@@ -21,9 +21,10 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use paxos_core::internal::{DropStatus, HookWait};
-use paxos_core::upkeep::{AppliedSlots, UpkeepInput};
-use paxos_core::{Applied, Effect, KeyLimits, Slot, SnapshotSchedule, Time, Value};
+use paxos_core::internal::{
+    Applied, AppliedSlots, DropStatus, HookWait, KeyLimits, SnapshotSchedule, UpkeepInput,
+};
+use paxos_core::{Effect, Slot, Time, Value};
 
 use self::held::HeldEffects;
 use self::host::{ApplyHost, ApplyOutput, ApplyTimer};

@@ -4,10 +4,10 @@ use std::cell::RefCell;
 use std::rc::Rc;
 
 use paxos_core::internal::{
-    CommandPlace, DropGate, GateDecision, GateOptions, HookWait, SlotAttempt,
+    Applied, CommandPlace, DropGate, GateDecision, GateOptions, HookWait, SlotAttempt,
 };
-use paxos_core::{Applied, Slot, Time, Value};
-use paxos_net::FailedCommand;
+use paxos_core::{Slot, Time, Value};
+use paxos_net::internal::FailedCommand;
 
 use super::failed_hook::{HookOptions, HookWatch};
 use super::host::ApplyHost;

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use paxos_core::internal::GateOptions;
-use paxos_core::upkeep::{AppliedSlots, UpkeepInput};
-use paxos_core::{
-    Effect, EventBufferOptions, ForkCheck, Learner, Recovered, SnapshotSchedule, Time,
+use paxos_core::internal::{
+    AppliedSlots, EventBufferOptions, ForkCheck, GateOptions, Recovered, SnapshotSchedule,
+    UpkeepInput,
 };
+use paxos_core::{Effect, Learner, Time};
 
 use super::failed_hook::HookOptions;
 use super::held::HeldEffects;

@@ -1,6 +1,7 @@
 //! What an [`Applier`](super::Applier) needs of the place that keeps the state.
 
-use paxos_core::{Slot, SnapshotSchedule, Time};
+use paxos_core::internal::SnapshotSchedule;
+use paxos_core::{Slot, Time};
 
 use crate::runtime::messages::QueryGroup;
 use crate::runtime::service::{AnyReplica, ApplyError, BoxedReplica};

@@ -4,10 +4,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use paxos_core::{Event, EventBuffer, EventBufferOptions, Page, Position, Slot, Time, TopicFilter};
-use paxos_net::Caller;
-use paxos_net::internal::check_topics;
-use paxos_net::protocol::{ClientResponse, Refused, Response, Unavailable};
+use paxos_core::internal::{EventBuffer, EventBufferOptions, Page};
+use paxos_core::{Event, Position, Slot, Time, TopicFilter};
+use paxos_net::internal::{Caller, ClientResponse, Response, Unavailable, check_topics};
+use paxos_net::protocol::Refused;
 
 use super::topic_index::TopicIndex;
 use crate::runtime::messages::WatchRequest;
@@ -321,8 +321,8 @@ pub fn refuse(request: WatchRequest, refused: Refused) -> WatchReply {
 mod tests {
     use super::*;
     use bytes::Bytes;
-    use paxos_core::service::events::{FILTER_BYTES_MAX, FILTERS_MAX};
-    use paxos_net::Replies;
+    use paxos_core::internal::{FILTER_BYTES_MAX, FILTERS_MAX};
+    use paxos_net::internal::Replies;
 
     const ALL: WatchRule<'_> = &|_, _| true;
     const NOTHING: WatchRule<'_> = &|_, _| false;

@@ -9,8 +9,10 @@ use std::net::{Ipv6Addr, SocketAddr};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
-use paxos_core::{ClusterId, ElectionOptions, ElectionPolicy, NodeId, PhiOptions, format_duration};
-use paxos_net::{ClientConfig, Codec, Credentials, Limits};
+use paxos_core::internal::{ClusterId, format_duration};
+use paxos_core::{ElectionOptions, ElectionPolicy, NodeId, PhiOptions};
+use paxos_net::internal::{Codec, Limits};
+use paxos_net::{ClientConfig, Credentials};
 use serde::Deserialize;
 use thiserror::Error;
 use toml::Spanned;
@@ -157,6 +159,7 @@ impl ClusterFile {
     ///
     /// # Errors
     /// A description of valid addresses.
+    #[doc(hidden)]
     pub fn check_address(address: &str) -> Result<String, String> {
         let address = address.trim();
         Self::check_stored_address(address)?;
@@ -186,6 +189,7 @@ impl ClusterFile {
 
     /// The same file, with this service if it names none.
     #[must_use]
+    #[doc(hidden)]
     pub fn with_default_service(mut self, service: &str) -> Self {
         if self.service.is_empty() {
             service.clone_into(&mut self.service);

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use paxos_net::pki::{VariableError, Variables};
+use paxos_net::{VariableError, Variables};
 
 use crate::config::settings_layer::SettingsLayer;
 

@@ -1,6 +1,6 @@
 //! What an operator writes: the cluster file and the settings of a node.
 
-pub mod cluster_file;
+pub(crate) mod cluster_file;
 pub(crate) mod folders;
 pub(crate) mod gateway_options;
 pub(crate) mod host_variables;
@@ -13,6 +13,7 @@ pub(crate) mod settings;
 pub(crate) mod settings_layer;
 pub(crate) mod start_error;
 
+pub use cluster_file::{ClusterFile, ClusterFileError};
 pub use public_url::{PublicUrl, WebOrigin};
 pub use settings::{NodeSettings, TimerMode};
 pub use start_error::StartError;

@@ -15,6 +15,7 @@ impl ClusterFile {
     ///
     /// # Errors
     /// See [`ClusterFileError`]. The file is unchanged then.
+    #[doc(hidden)]
     pub fn add_node(
         path: &Path,
         node: NodeId,
@@ -35,6 +36,7 @@ impl ClusterFile {
     ///
     /// # Errors
     /// See [`ClusterFileError`]. The file is unchanged then.
+    #[doc(hidden)]
     pub fn set_address(path: &Path, node: NodeId, address: &str) -> Result<(), ClusterFileError> {
         Self::set_addresses(path, &[(node, address.to_owned())].into())
     }
@@ -58,6 +60,7 @@ impl ClusterFile {
     ///
     /// # Errors
     /// See [`ClusterFileError`]. The file is unchanged then.
+    #[doc(hidden)]
     pub fn remove_node(path: &Path, node: NodeId) -> Result<(), ClusterFileError> {
         edit(path, |nodes| remove(nodes, node))
     }
@@ -136,7 +139,7 @@ fn is_of(section: &Table, node: NodeId) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use paxos_core::ClusterId;
+    use paxos_core::internal::ClusterId;
 
     fn file(nodes: &[u64]) -> ClusterFile {
         let nodes = nodes.iter().map(|node| (NodeId(*node), format!("h{node}:1"))).collect();

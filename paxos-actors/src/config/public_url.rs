@@ -29,7 +29,7 @@ impl WebOrigin {
     }
 
     /// Whether a `Host` header names its host. Proxies often drop the port.
-    pub fn has_host(&self, header: &str) -> bool {
+    pub(crate) fn has_host(&self, header: &str) -> bool {
         let (_, own) = self.0.split_once("://").unwrap_or_default();
         split_port(own).0.eq_ignore_ascii_case(split_port(header).0)
     }
@@ -37,6 +37,7 @@ impl WebOrigin {
 
 impl PublicUrl {
     /// Its origin.
+    #[doc(hidden)]
     pub fn origin(&self) -> &WebOrigin {
         &self.origin
     }

@@ -4,7 +4,7 @@ use std::ops::{Range, RangeInclusive};
 use std::sync::LazyLock;
 use std::time::Duration;
 
-use paxos_core::LeaseSetting;
+use paxos_core::internal::LeaseSetting;
 use paxos_core::service::batch::COMMAND_MAX;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};

@@ -3,8 +3,10 @@
 use std::path::Path;
 use std::time::Duration;
 
-use paxos_core::{CampaignOrder, DetectorChoice, ElectionPolicy, format_duration, parse_duration};
-use paxos_net::{CongestionControl, TransportOptions};
+use paxos_core::internal::{format_duration, parse_duration};
+use paxos_core::{CampaignOrder, DetectorChoice, ElectionPolicy};
+use paxos_net::CongestionControl;
+use paxos_net::internal::TransportOptions;
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
@@ -18,7 +20,7 @@ use crate::config::start_error::StartError;
 /// releases share it, and they refuse unknown keys.
 ///
 /// ```
-/// let mut settings = paxos_actors::NodeSettings::default();
+/// let mut settings = paxos_actors::config::NodeSettings::default();
 /// settings.hold_upgrade = true;
 /// ```
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

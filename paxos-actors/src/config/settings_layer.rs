@@ -6,8 +6,9 @@ use std::ops::Range;
 use std::path::Path;
 use std::time::Duration;
 
-use paxos_core::{ElectionOptions, parse_duration};
-use paxos_net::{Codec, Limits};
+use paxos_core::ElectionOptions;
+use paxos_core::internal::parse_duration;
+use paxos_net::internal::{Codec, Limits};
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::{Map, Value};

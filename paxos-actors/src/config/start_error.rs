@@ -4,9 +4,10 @@ use std::fmt::Display;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use paxos_core::{NodeId, RestoreError, Undecodable};
-use paxos_net::pki::VariableError;
-use paxos_net::{BindError, CredentialsError};
+use paxos_core::internal::Undecodable;
+use paxos_core::{NodeId, RestoreError};
+use paxos_net::internal::BindError;
+use paxos_net::{CredentialsError, VariableError};
 use thiserror::Error;
 
 use crate::config::cluster_file::{ClusterFile, ClusterFileError};

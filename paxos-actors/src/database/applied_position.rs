@@ -1,6 +1,6 @@
 //! The bytes that a database stores with each commit: a checksum, and the head of its replica.
 
-use paxos_core::ClusterId;
+use paxos_core::internal::ClusterId;
 
 pub(crate) fn applied_position_of(cluster: ClusterId, head: &[u8]) -> Vec<u8> {
     [&checksum(cluster, head), head].concat()

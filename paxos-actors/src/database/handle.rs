@@ -7,7 +7,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use paxos_core::{Rejection, Replica, Slot, StateMachine};
+use paxos_core::internal::Replica;
+use paxos_core::{Rejection, Slot, StateMachine};
 use serde::{Deserialize, Serialize};
 
 use super::error::located;

@@ -7,8 +7,7 @@ use std::io;
 use std::marker::PhantomData;
 
 use bytes::Bytes;
-use paxos_core::encoding::marks;
-use paxos_core::service::values::{decode_request, encode_answer};
+use paxos_core::internal::{decode_request, encode_answer, marks};
 use paxos_core::{
     Access, AccessContext, Context, Encoding, RestoreError, SessionId, StateMachine, Time,
 };

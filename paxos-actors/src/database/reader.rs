@@ -129,6 +129,7 @@ impl QueryContext {
 
     /// The same context for this caller, instead of one with an empty identity.
     #[must_use]
+    #[doc(hidden)]
     pub fn with_caller(self, caller: AccessContext<'_>) -> Self {
         QueryContext { identity: caller.identity.into(), version: caller.version, ..self }
     }
@@ -142,6 +143,7 @@ impl QueryContext {
     ///
     /// # Errors
     /// If the time limit may have interrupted the rule.
+    #[doc(hidden)]
     pub fn ask_rule(
         &self,
         rule: impl FnOnce(AccessContext<'_>) -> Result<bool, ServiceRefusal>,

@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::error::Error;
 use std::{fmt, io};
 
-use paxos_core::encoding::marks;
+use paxos_core::internal::marks;
 
 /// Why a service refuses a command or a query. The client gets the text as
 /// [`ClientError::RefusedByService`](paxos_net::ClientError::RefusedByService), over HTTP with
@@ -33,6 +33,7 @@ impl ServiceRefusal {
     }
 
     /// The error that stops a node, because it could not convert its data to version `to`.
+    #[doc(hidden)]
     pub fn of_upgrade(&self, to: u32) -> io::Error {
         io::Error::other(format!(
             "the service could not convert its data to version {to}: {self}. Nothing is lost: \
@@ -42,6 +43,7 @@ impl ServiceRefusal {
 
     /// The result of a hook. It has no client, so its refusal goes to the log. If `hook` is the
     /// name of the calling method, such as `on_timer`, repeated refusals become a health finding.
+    #[doc(hidden)]
     pub fn logged<T: Default>(hook: &str, result: Result<T, Self>) -> T {
         result.unwrap_or_else(|reason| {
             HOOK.with_borrow_mut(|running| match running {
@@ -53,6 +55,7 @@ impl ServiceRefusal {
     }
 
     /// The refusal that this error was made from, if any.
+    #[doc(hidden)]
     pub fn within(error: &io::Error) -> Option<&Self> {
         Some(&error.get_ref()?.downcast_ref::<WrappedRefusal>()?.0)
     }

@@ -4,8 +4,9 @@ use std::fmt::Write;
 use std::path::Path;
 use std::time::Duration;
 
-use paxos_core::{HostedRoles, Membership, NodeId, format_duration};
-use paxos_net::Codec;
+use paxos_core::internal::{HostedRoles, format_duration};
+use paxos_core::{Membership, NodeId};
+use paxos_net::internal::Codec;
 
 use crate::config::cluster_file::ClusterFile;
 

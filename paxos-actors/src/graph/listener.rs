@@ -3,8 +3,9 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use paxos_core::Life;
-use paxos_net::{Client, Credentials, Endpoint, EndpointConfig, Network};
+use paxos_core::internal::Life;
+use paxos_net::internal::{Endpoint, EndpointConfig, Network};
+use paxos_net::{Client, Credentials};
 
 use super::GraphConfig;
 use super::recovery::Run;

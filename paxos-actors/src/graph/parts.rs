@@ -1,13 +1,10 @@
 //! Gives each part of the graph its options.
 
-use paxos_core::internal::RoleAssembly;
-use paxos_core::internal::is_forming;
-use paxos_core::upkeep::{ReplicaSummary, UpkeepOptions};
-use paxos_core::{
-    Acceptor, AcceptorOptions, Election, FrameworkVersion, Learner, Proposer, ProposerOptions,
-    Time, Upkeep,
+use paxos_core::internal::{
+    AcceptorOptions, ReplicaSummary, RoleAssembly, Upkeep, UpkeepOptions, is_forming,
 };
-use paxos_net::NetworkDetails;
+use paxos_core::{Acceptor, Election, FrameworkVersion, Learner, Proposer, ProposerOptions, Time};
+use paxos_net::internal::NetworkDetails;
 
 use super::GraphConfig;
 use super::recovery::Run;

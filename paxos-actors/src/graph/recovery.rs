@@ -6,12 +6,11 @@ use std::time::{Duration, Instant};
 use std::{env, fs};
 
 use parking_lot::Mutex;
-use paxos_core::internal::GateOptions;
-use paxos_core::{
-    Configurations, DivergenceCheck, EventBufferOptions, ForkCheck, HostedRoles, Learner,
-    LearnerOptions, LocalMessage, Membership, MembershipStatus, NodeId, Recovered, Slot,
-    SnapshotSchedule, SnapshotSync, SnapshotSyncOptions,
+use paxos_core::internal::{
+    DivergenceCheck, EventBufferOptions, ForkCheck, GateOptions, HostedRoles, LearnerOptions,
+    MembershipStatus, Recovered, SnapshotSchedule, SnapshotSync, SnapshotSyncOptions,
 };
+use paxos_core::{Configurations, Learner, LocalMessage, Membership, NodeId, Slot};
 
 use super::GraphConfig;
 use super::replay::{LOG_TARGET, replay};
@@ -313,7 +312,8 @@ fn retention(config: &GraphConfig, snapshots: &Snapshots, first: Slot, next: Slo
 
 #[cfg(test)]
 mod tests {
-    use paxos_core::{Effect, Input, Manifest, Message, Role, SnapshotMessage, Time};
+    use paxos_core::internal::{Manifest, SnapshotMessage};
+    use paxos_core::{Effect, Input, Message, Role, Time};
 
     use super::*;
 

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use paxos_core::{Applied, DivergenceCheck, Slot, SnapshotSchedule, Time, Value};
+use paxos_core::internal::{Applied, DivergenceCheck, SnapshotSchedule};
+use paxos_core::{Slot, Time, Value};
 
 use crate::actors::state::database::commits::Committer;
 use crate::applier::host::{ApplyHost, ApplyOutput};

@@ -26,8 +26,8 @@ use std::sync::{Arc, OnceLock};
 
 use actix::dev::channel::{AddressReceiver, channel};
 use actix::{Addr, Arbiter, AsyncContext, Context};
-use paxos_core::upkeep::UpkeepStatus;
-use paxos_core::{HostedRoles, Role, RoleKind, Time};
+use paxos_core::internal::{HostedRoles, UpkeepStatus};
+use paxos_core::{Role, RoleKind, Time};
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 use tokio::sync::watch;
 

@@ -29,8 +29,8 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use data_encoding::HEXLOWER;
 use futures_util::FutureExt;
-use paxos_net::https::{HttpsCertificate, HttpsClient};
-use paxos_net::{Client, IdentityRole};
+use paxos_net::Client;
+use paxos_net::internal::{HttpsCertificate, HttpsClient, IdentityRole};
 
 use super::HttpError;
 use super::authenticate::Authenticate;

@@ -8,7 +8,7 @@ use std::time::Duration;
 use actix_web::HttpRequest;
 use futures_util::future::LocalBoxFuture;
 use paxos_core::StateMachine;
-use paxos_core::encoding::marks::printable;
+use paxos_core::internal::printable;
 use paxos_net::{Client, ClientOf};
 use tokio::time::timeout;
 

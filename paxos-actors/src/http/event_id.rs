@@ -3,7 +3,8 @@
 use std::fmt::{self, Display};
 use std::str::FromStr;
 
-use paxos_core::{ClusterId, Position, Slot};
+use paxos_core::internal::ClusterId;
+use paxos_core::{Position, Slot};
 use paxos_net::ClientError;
 
 use super::state::ServerState;

@@ -5,7 +5,7 @@ use actix_web::web::Data;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
-use paxos_core::encoding::marks::failure_in;
+use paxos_core::internal::failure_in;
 use paxos_core::{Encoding, Position, Slot, TopicFilter};
 use paxos_net::internal::check_topics;
 use paxos_net::{ClientError, Watched};

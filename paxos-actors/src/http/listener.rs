@@ -14,8 +14,7 @@ use actix_web::body::MessageBody;
 use actix_web::dev::{
     AppConfig, Extensions, Service, ServiceFactory, ServiceRequest, ServiceResponse,
 };
-use paxos_net::https::HttpsCertificate;
-use paxos_net::internal::retry_while_in_use;
+use paxos_net::internal::{HttpsCertificate, retry_while_in_use};
 use tokio::net::{TcpSocket, TcpStream};
 
 use super::connections::{HttpConnection, HttpConnections};

@@ -47,7 +47,7 @@ fn is_rounded(number: &[u8]) -> bool {
 mod tests {
     use serde_json::Value;
 
-    use crate::http::parse_json;
+    use crate::http::arguments::parse_json;
 
     proptest::proptest! {
         #[test]

@@ -34,7 +34,7 @@
 //! [`STREAMS_MAX`]. Calls also have the limits of every client: a busy node answers 429.
 
 mod access;
-mod arguments;
+pub(crate) mod arguments;
 mod attempt;
 mod authenticate;
 mod body;
@@ -47,10 +47,10 @@ mod event_route;
 mod events;
 mod headers;
 mod input;
-mod json;
+pub(crate) mod json;
 mod listener;
 mod live;
-mod login;
+pub(crate) mod login;
 mod long_integers;
 mod methods;
 mod openapi;
@@ -68,9 +68,9 @@ mod state;
 mod status_schema;
 mod stream_quota;
 mod system;
-mod text_keys;
+pub(crate) mod text_keys;
 pub(crate) mod token;
-mod versioned;
+pub(crate) mod versioned;
 mod waiting;
 
 use std::net::{SocketAddr, TcpListener};
@@ -85,7 +85,7 @@ use actix_web::http::{ConnectionType, StatusCode};
 use actix_web::middleware::{Next, from_fn};
 use actix_web::{App, HttpMessage};
 use parking_lot::Mutex;
-use paxos_net::https::HttpsCertificate;
+use paxos_net::internal::HttpsCertificate;
 use paxos_net::{Client, ClientConfig, Credentials};
 use rustix::process::{Resource, getrlimit};
 use tokio::sync::{Semaphore, watch};
@@ -93,22 +93,22 @@ use utoipa::openapi::OpenApi;
 
 pub(crate) use access::names_this_host;
 #[doc(no_inline)]
-pub use actix_web::{http::Method, web};
-pub use arguments::{Arguments, parse_json};
+pub use actix_web::http::Method;
+pub use actix_web::web;
+pub use arguments::Arguments;
 pub(crate) use authenticate::Authenticate;
-pub use authenticate::{LOGIN_TIMEOUT, LoginResult};
+pub use authenticate::LoginResult;
 pub use caller::{HttpCaller, ReadParameter};
 pub use caller_of::HttpCallerOf;
 pub use error::HttpError;
-pub use json::{JsonBody, WithSource, answer, answer_from};
+pub use json::{JsonBody, answer, answer_from};
 pub(crate) use login::GenericRoutes;
-pub use login::{HttpLogin, USER_NAME_MAX};
+pub use login::HttpLogin;
 pub(crate) use route_closure::RouteClosure;
 pub use route_closure::{RouteInput, RouteOutput};
 pub use server_event::ServerEvent;
 pub(crate) use service_schemas::ServiceSchemas;
-pub use text_keys::to_json;
-pub use versioned::Versioned;
+pub(crate) use versioned::Versioned;
 
 use crate::config::settings::NodeSettings;
 use crate::config::start_error::StartError;
@@ -145,27 +145,28 @@ impl Routes {
 }
 
 /// Maximum size of a request body in bytes. In JSON, a command of the maximum size can be larger.
+#[doc(hidden)]
 pub const BODY_MAX: usize = 4 << 20;
 
 /// Maximum total size in bytes of all bodies over 8 KiB. Further ones are refused with 429.
-pub const BODIES_MAX: usize = 64 << 20;
+pub(crate) const BODIES_MAX: usize = 64 << 20;
 
 /// Time limit for the body of a request.
-pub const BODY_TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Time limit for the head of a request.
-pub const HEAD_TIMEOUT: Duration = Duration::from_secs(5);
+pub(crate) const HEAD_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Maximum number of connections. Beyond 7/8 of it, the server closes those that have waited
 /// longest for their clients. Requests beyond 3/4 of it are refused with 429, except for probes.
 ///
 /// Connections never use more than half of the files that the process may open. A node stops if its
 /// log cannot open a file.
-pub const CONNECTIONS_MAX: usize = 8192;
+pub(crate) const CONNECTIONS_MAX: usize = 8192;
 
 /// Maximum number of event streams. Further ones are refused with 429. Streams never use more than
 /// half of the connections. One authenticated user may have a quarter of the streams.
-pub const STREAMS_MAX: usize = 4096;
+pub(crate) const STREAMS_MAX: usize = 4096;
 
 /// The identity under which a program authenticates callers: that of its other calls.
 const LOGIN_IDENTITY: &str = "app";

@@ -15,7 +15,7 @@ use actix_web::middleware::{Next, from_fn};
 use actix_web::{App, HttpMessage, web};
 use parking_lot::Mutex;
 use paxos_net::Credentials;
-use paxos_net::https::HttpsCertificate;
+use paxos_net::internal::HttpsCertificate;
 use tokio::sync::oneshot;
 
 use super::access::{self, HttpAccess};

@@ -1,6 +1,7 @@
 //! The identity file of release 24bdc03.
 
-use paxos_core::{ClusterId, MemberRole, NodeId};
+use paxos_core::internal::ClusterId;
+use paxos_core::{MemberRole, NodeId};
 use serde::{Deserialize, Serialize};
 
 use super::membership::OldMembership;

@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use paxos_core::{Member, Membership, NodeId, Quorums, SessionLimits};
+use paxos_core::internal::Quorums;
+use paxos_core::{Member, Membership, NodeId, SessionLimits};
 use serde::{Deserialize, Serialize};
 
 #[derive(Serialize, Deserialize)]

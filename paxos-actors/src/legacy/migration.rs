@@ -31,7 +31,8 @@ const GROUP_BYTES: u64 = 1 << 20;
 /// needs no migration stays unchanged, so a program can run this before every start:
 ///
 /// ```no_run
-/// # use paxos_actors::{Migration, Node, NodeId, StateMachine};
+/// # use paxos_actors::node::Migration;
+/// # use paxos_actors::{Node, NodeId, StateMachine};
 /// # async fn start<S: StateMachine>() -> Result<(), Box<dyn std::error::Error>> {
 /// Migration::new("my-cluster/cluster.toml", NodeId(1)).run::<S>()?;
 /// let node = Node::<S>::builder("my-cluster/cluster.toml", NodeId(1)).spawn().await?;

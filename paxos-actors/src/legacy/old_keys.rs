@@ -132,7 +132,7 @@ fn insert<'text>(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ClusterFile;
+    use crate::config::ClusterFile;
 
     const HEAD: &str = "version = 1\ncluster = \"0000000000000000000000000000feed\"\n";
     const NODE: &str = "node = [{ id = 1, address = \"h1:1\" }]\n";

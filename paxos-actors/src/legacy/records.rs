@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use paxos_core::migrated::{MigratedBatch, MigratedOperation, StoredPart, command_hash};
-use paxos_core::service::batch::{Commands, Entry};
-use paxos_core::{
-    Ballot, Batch, ClusterEntry, NodeId, Operation, Origin, PeerRun, Reconfigure, Record, Slot,
-    Value,
+use paxos_core::internal::{
+    Batch, ClusterEntry, Commands, Entry, MigratedBatch, MigratedOperation, Operation, Origin,
+    PeerRun, Reconfigure, Record, command_hash,
 };
+use paxos_core::migrated::StoredPart;
+use paxos_core::{Ballot, NodeId, Slot, Value};
 use serde::Deserialize;
 
 use super::membership::OldMembership;

@@ -1,7 +1,8 @@
 //! The service whose data is converted.
 
+use paxos_core::internal::Replica;
 use paxos_core::migrated::StoredPart;
-use paxos_core::{Replica, RestoreError, StateMachine};
+use paxos_core::{RestoreError, StateMachine};
 
 /// What a conversion needs from a service. With function pointers, the conversion is compiled once
 /// and not for each service.

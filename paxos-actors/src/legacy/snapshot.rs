@@ -3,11 +3,10 @@
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
-use paxos_core::legacy::keyed_replies::KeyedReplies;
+use paxos_core::internal::{KeyedReplies, VersionEnvelope};
 use paxos_core::migrated::StoredPart;
 use paxos_core::{
     Ballot, FrameworkVersion, Membership, RestoreError, SessionId, Slot, StateMachine, Time,
-    VersionEnvelope,
 };
 use serde::{Deserialize, Serialize};
 

@@ -9,7 +9,8 @@ use std::hash::Hasher;
 use std::sync::{Arc, OnceLock};
 
 use data_encoding::HEXLOWER;
-use paxos_core::{ClusterId, NodeId};
+use paxos_core::NodeId;
+use paxos_core::internal::ClusterId;
 use serde::{Deserialize, Serialize};
 use twox_hash::XxHash3_64;
 

@@ -2,7 +2,8 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use paxos_core::{Ballot, Record, Recovered, Slot, Value};
+use paxos_core::internal::{Record, Recovered};
+use paxos_core::{Ballot, Slot, Value};
 use rustix::io::Errno;
 
 use super::checksum::Checksum;
@@ -253,7 +254,8 @@ fn memory_of(record: &Record) -> usize {
 mod tests {
     use std::path::Path;
 
-    use paxos_core::{ClusterId, NodeId};
+    use paxos_core::NodeId;
+    use paxos_core::internal::ClusterId;
 
     use super::*;
     use crate::log::disk::{DiskOperation, Preparation};

@@ -189,7 +189,7 @@ impl DiskError {
     }
 
     /// Whether the file or directory does not exist.
-    pub fn is_not_found(&self) -> bool {
+    pub(crate) fn is_not_found(&self) -> bool {
         self.source.kind() == io::ErrorKind::NotFound
     }
 }

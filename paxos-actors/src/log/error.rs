@@ -3,7 +3,8 @@
 use std::io;
 use std::path::PathBuf;
 
-use paxos_core::{ClusterId, NodeId};
+use paxos_core::NodeId;
+use paxos_core::internal::ClusterId;
 use thiserror::Error;
 
 use super::disk::{DiskError, DiskOperation};
@@ -200,7 +201,7 @@ pub enum OpenError {
     /// Release 24bdc03 wrote the data, and no migration has finished.
     #[error(
         "{} belongs to a data directory of release 24bdc03. Stop all nodes, then convert each with \
-         `migrate --cluster FILE --node N`, or in your own program with `paxos_actors::Migration`",
+         `migrate --cluster FILE --node N`, or in your own program with `paxos_actors::node::Migration`",
         path.display()
     )]
     NeedsMigration {

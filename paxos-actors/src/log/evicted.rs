@@ -3,8 +3,8 @@
 use std::io;
 use std::ops::Range;
 
-use paxos_core::internal::{LoggedPage, LoggedSlots, VoteFetch};
-use paxos_core::{Envelope, Learner, Recovered, Slot, SnapshotSchedule, Value};
+use paxos_core::internal::{LoggedPage, LoggedSlots, Recovered, SnapshotSchedule, VoteFetch};
+use paxos_core::{Envelope, Learner, Slot, Value};
 
 use super::checksum::Checksum;
 use super::chosen_reader::is_temporary;
@@ -107,7 +107,7 @@ impl EvictedLog {
     ///
     /// # Errors
     /// Disk errors, damage, and an untrimmed slot that the log lacks.
-    pub fn untrimmed(
+    pub(crate) fn untrimmed(
         &mut self,
         slots: Range<Slot>,
     ) -> Result<Option<Vec<(Slot, Value)>>, DiskError> {

@@ -1,6 +1,6 @@
 //! Frames: the encoding of one group on disk.
 
-use paxos_core::Record;
+use paxos_core::internal::Record;
 use serde::{Serialize, Serializer};
 use thiserror::Error;
 
@@ -166,7 +166,8 @@ fn u64_at(header: &[u8; HEADER], at: usize) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use paxos_core::{ClusterId, NodeId};
+    use paxos_core::NodeId;
+    use paxos_core::internal::ClusterId;
 
     use super::*;
 

@@ -3,10 +3,8 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use paxos_core::{
-    Ballot, ClusterId, Fork, FrameworkVersion, Life, MemberRole, Membership, NodeId, Record,
-    RunAncestry, Slot,
-};
+use paxos_core::internal::{ClusterId, Fork, Life, Record, RunAncestry};
+use paxos_core::{Ballot, FrameworkVersion, MemberRole, Membership, NodeId, Slot};
 use paxos_net::internal::GIT_IGNORE;
 use serde::{Deserialize, Serialize};
 

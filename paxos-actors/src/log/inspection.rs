@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use paxos_core::internal::GateOptions;
-use paxos_core::{ClusterId, NodeId, Record, Recovered};
+use paxos_core::NodeId;
+use paxos_core::internal::{ClusterId, GateOptions, Record, Recovered};
 
 use super::checksum::Checksum;
 use super::disk::Disk;

@@ -6,7 +6,7 @@
 //! compared with the snapshot file, and a mark that does not match is ignored. Bytes beyond the
 //! synced mark are written again, because bytes that can be read may never have reached the disk.
 
-use paxos_core::Manifest;
+use paxos_core::internal::Manifest;
 
 use super::checksum::{ChecksumSecret, RunningHash, SECRET_BYTES};
 use super::disk::{Disk, DiskError};

@@ -1,6 +1,6 @@
 //! Checks a snapshot while its chunks are sent, without a read of its own.
 
-use paxos_core::{ClusterId, Manifest};
+use paxos_core::internal::{ClusterId, Manifest};
 
 use super::snapshot_file::{HEADER, crc, manifest_of};
 

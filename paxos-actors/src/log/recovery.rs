@@ -4,7 +4,8 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
-use paxos_core::{Record, Recovered, Slot};
+use paxos_core::Slot;
+use paxos_core::internal::{Record, Recovered};
 
 use super::checksum::{Checksum, KEYED_VERSION};
 use super::disk::Disk;

@@ -1,6 +1,7 @@
 //! Reads the intact frames of a damaged log. A node must never vote with the result.
 
-use paxos_core::{Record, Recovered, Slot};
+use paxos_core::Slot;
+use paxos_core::internal::{Record, Recovered};
 
 use super::checksum::{Checksum, FrameKey};
 use super::disk::{Disk, DiskError};
@@ -121,11 +122,12 @@ pub(super) fn hidden_release(
 
 #[cfg(test)]
 mod tests {
-    use paxos_core::FrameworkVersion;
-    use paxos_core::{Ballot, ClusterId, MemberRole, Membership, NodeId, Value};
+    use paxos_core::internal::ClusterId;
+    use paxos_core::{Ballot, FrameworkVersion, MemberRole, Membership, NodeId, Value};
 
     use super::*;
-    use crate::log::{Log, LogOptions, MemoryDisk, format};
+    use crate::log::memory::MemoryDisk;
+    use crate::log::{Log, LogOptions, format};
 
     #[test]
     fn a_log_without_votes_shows_its_chosen_slots_after_a_hole() {

@@ -2,7 +2,8 @@
 
 use std::path::PathBuf;
 
-use paxos_core::{Record, Slot};
+use paxos_core::Slot;
+use paxos_core::internal::Record;
 
 /// The content of one segment.
 #[derive(Clone, Debug, PartialEq, Eq)]

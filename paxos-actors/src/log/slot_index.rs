@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::ops::{Bound, Range};
 
-use paxos_core::internal::{LoggedSlots, memory_of, value_of};
-use paxos_core::{Ballot, Record, Slot};
+use paxos_core::internal::{LoggedSlots, Record, memory_of, value_of};
+use paxos_core::{Ballot, Slot};
 
 /// A span ends with the frame that reaches this many bytes, or this fraction of a segment.
 const SPAN_BYTES_MAX: u64 = 1 << 20;
@@ -126,7 +126,7 @@ impl SlotIndex {
         }
     }
 
-    /// Follows the rule of [`Recovered::chosen`](paxos_core::Recovered::chosen). The two records
+    /// Follows the rule of [`Recovered::chosen`](paxos_core::internal::Recovered::chosen). The two records
     /// come from different roles, in any order.
     fn match_up(&mut self, slot: Slot, voted: Option<Ballot>, chosen: Option<Ballot>) {
         let key = slot.0 % UNMATCHED_MAX;

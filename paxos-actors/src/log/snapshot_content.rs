@@ -2,7 +2,8 @@
 
 use std::io::{self, Read};
 
-use paxos_core::{ClusterId, Slot};
+use paxos_core::Slot;
+use paxos_core::internal::ClusterId;
 
 use super::snapshot_file::{
     CHUNK, EXPORT_PREFIX, HEAD_OFFSET, HEADER, check_sums, crc, manifest_of, state_of,
@@ -86,7 +87,8 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::log::{MemoryDisk, Snapshots};
+    use crate::log::Snapshots;
+    use crate::log::memory::MemoryDisk;
 
     const CLUSTER: ClusterId = ClusterId(7);
 

@@ -1,6 +1,7 @@
 //! The file of a snapshot: its name, its header and its checksum.
 
-use paxos_core::{ClusterId, FrameworkVersion, Manifest, Slot, VersionEnvelope};
+use paxos_core::internal::{ClusterId, Manifest, VersionEnvelope};
+use paxos_core::{FrameworkVersion, Slot};
 
 /// The size of a chunk in bytes. Snapshots are written and synced chunk by chunk.
 pub(super) const CHUNK: usize = 1 << 20;

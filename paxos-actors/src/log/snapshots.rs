@@ -6,7 +6,8 @@ mod streams;
 use std::io;
 use std::path::PathBuf;
 
-use paxos_core::{ClusterId, LocalMessage, Manifest, Slot, SnapshotSyncOptions};
+use paxos_core::internal::{ClusterId, Manifest, SnapshotSyncOptions};
+use paxos_core::{LocalMessage, Slot};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
@@ -232,7 +233,7 @@ impl Snapshots {
 
     /// Checks the bytes of a snapshot and returns the first slot that it does not cover and the
     /// state. A state of release 24bdc03 comes in a
-    /// [`VersionEnvelope`](paxos_core::VersionEnvelope), and [`init_from`](crate::init_from)
+    /// [`VersionEnvelope`](paxos_core::internal::VersionEnvelope), and [`init_from`](crate::node::bootstrap::init_from)
     /// converts it. [`SnapshotContent::read`] needs less memory for the export of a database.
     ///
     /// # Errors

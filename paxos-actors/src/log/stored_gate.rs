@@ -1,7 +1,7 @@
 //! Keeps the note and the ledger of a [`DropGate`] in the data directory.
 
-use paxos_core::internal::{DropGate, FoundNote, GateDecision, GateOptions, SlotNote};
-use paxos_core::{Configurations, FrameworkVersion, Life, Slot};
+use paxos_core::internal::{DropGate, FoundNote, GateDecision, GateOptions, Life, SlotNote};
+use paxos_core::{Configurations, FrameworkVersion, Slot};
 
 use super::disk::{Disk, DiskError};
 use super::drop_files::{self, LEDGER, NEXT_LEDGER, NOTE, NOTE_BYTES, NoteFile};

@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use paxos_core::{ClusterId, Fork, FrameworkVersion, NodeId, Record, Recovered, RunAncestry};
+use paxos_core::internal::{ClusterId, Fork, Record, Recovered, RunAncestry};
+use paxos_core::{FrameworkVersion, NodeId};
 use serde::{Deserialize, Serialize};
 
 use super::checksum::{Checksum, ChecksumSecret, FrameKey};

@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use paxos_core::RoleKind;
-use paxos_net::client::LocalNode;
-use paxos_net::pki::Validity;
+use paxos_net::internal::{LocalNode, Validity};
 use paxos_net::{HealthFinding, NodeStatus, Symptom};
 use prometheus::core::Collector;
 use prometheus::{Histogram, HistogramOpts, IntCounterVec};

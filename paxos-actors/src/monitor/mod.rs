@@ -9,7 +9,7 @@ mod metrics;
 
 use std::time::Duration;
 
-use paxos_net::client::LocalNode;
+use paxos_net::internal::LocalNode;
 use paxos_net::{Client, HealthFinding, NodeStatus, Severity, Symptom};
 use tokio::time::timeout;
 

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::thread;
 use std::time::Duration;
 
-use paxos_net::BindError;
+use paxos_net::internal::BindError;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 

@@ -1,7 +1,7 @@
 //! Creates a new cluster: the cluster file, the certificates, and the formatted data directory of
 //! every node.
 
-pub(super) mod restore;
+pub(crate) mod restore;
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -9,21 +9,20 @@ use std::io::{ErrorKind, Write};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use paxos_core::FrameworkVersion;
-use paxos_core::membership::MembershipError;
+use paxos_core::internal::{ClusterId, MembershipError, Quorums, format_duration};
 use paxos_core::{
-    ClusterId, ElectionOptions, ElectionPolicy, Member, MemberRole, Membership, NodeId, Quorums,
-    RestoreError, SessionLimits, StateMachine, format_duration,
+    ElectionOptions, ElectionPolicy, FrameworkVersion, Member, MemberRole, Membership, NodeId,
+    RestoreError, SessionLimits, StateMachine,
 };
-use paxos_net::authority::LEAF_LIFE;
-use paxos_net::certs::CertsError;
-use paxos_net::internal::{GIT_IGNORE, KEY_PATTERNS, keep_out_of_git};
-use paxos_net::{Authority, HostName, Identity, IdentityRole};
+use paxos_net::internal::{
+    Authority, CertsError, GIT_IGNORE, HostName, Identity, IdentityRole, KEY_PATTERNS, LEAF_LIFE,
+    keep_out_of_git,
+};
 use thiserror::Error;
 
 use crate::config::cluster_file::{ClusterFile, ClusterFileError};
 use crate::config::gateway_options::GatewayOptions;
-pub use crate::config::setting_ranges::LEASE_LIMITS;
+pub(crate) use crate::config::setting_ranges::LEASE_LIMITS;
 use crate::config::settings::NodeSettings;
 use crate::log::{
     self, DataIdentity, Directory, DiskError, FormatError, LogError, LogOptions, OpenError,
@@ -31,10 +30,12 @@ use crate::log::{
 };
 
 /// The folder of the authority, beside the cluster file.
+#[doc(hidden)]
 pub const AUTHORITY_FOLDER: &str = "ca";
 
-pub use self::restore::{init_from, init_from_file, init_from_with};
-pub use crate::config::folders::{CLUSTER_FILE, DATA, node_folder};
+pub use self::restore::{init_from, init_from_with};
+pub use crate::config::folders::CLUSTER_FILE;
+pub(crate) use crate::config::folders::{DATA, node_folder};
 
 /// The options of a new cluster.
 #[derive(Clone, Debug, Default)]
@@ -440,26 +441,14 @@ fn write(path: PathBuf, text: &str) -> Result<(), InitError> {
     File::create(&path).and_then(fill).map_err(|source| InitError::Write { path, source })
 }
 
-/// Creates the folder of a node that joins a cluster: its certificate, and a data directory that is
-/// formatted with the first membership of the cluster, like those of the other nodes.
+/// Creates the folder of a node that joins a running cluster.
 ///
-/// # Errors
-/// See [`InitError`]. An existing folder is never changed.
-pub fn create_node_folder(
-    folder: &Path,
-    authority: &Authority,
-    identity: &DataIdentity,
-) -> Result<(), InitError> {
-    let member = identity.genesis.members.get(&identity.node);
-    create_node_folder_at(folder, authority, identity, member.map_or("", |member| &member.address))
-}
-
-/// Like [`create_node_folder`]. The certificate contains the host of `address`, also if the node is
+/// The certificate contains the host of `address`, also if the node is
 /// not in the first membership.
 ///
 /// # Errors
 /// See [`InitError`]. An existing folder is never changed.
-pub fn create_node_folder_at(
+pub(crate) fn create_node_folder_at(
     folder: &Path,
     authority: &Authority,
     identity: &DataIdentity,

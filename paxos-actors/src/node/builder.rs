@@ -10,7 +10,7 @@ use std::time::Duration;
 use paxos_core::{Detector, Election, NodeId, Role, StateMachine};
 #[cfg(feature = "http")]
 use paxos_net::ClientOf;
-use paxos_net::pki::Variables;
+use paxos_net::Variables;
 
 use super::address_wait;
 use super::config::NodeConfig;
@@ -232,7 +232,7 @@ impl<S: StateMachine> NodeBuilder<S> {
 
     /// Uses an election policy of your own. At each start, `policy` gets the election role that the
     /// cluster file configures, and returns the role that the node runs: see
-    /// [`Environment::election`](crate::Environment::election).
+    /// [`Environment::election`](crate::driver::Environment::election).
     pub fn election_policy<R: Role + 'static>(
         self,
         policy: impl Fn(Election) -> R + Send + Sync + 'static,

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use paxos_core::NodeId;
-use paxos_net::Network;
+use paxos_net::internal::Network;
 
 use crate::config::cluster_file::ClusterFile;
 use crate::config::folders::{DATA, node_folder};
@@ -78,6 +78,7 @@ impl NodeConfig {
     ///
     /// # Errors
     /// See [`StartError`].
+    #[doc(hidden)]
     pub fn inspect_in(&self, data: &Path) -> Result<Inspection, StartError> {
         self.address()?;
         environment::inspect(data, self.cluster.cluster, self.node)
@@ -96,6 +97,7 @@ impl NodeConfig {
     ///
     /// # Errors
     /// See [`StartError`].
+    #[doc(hidden)]
     pub fn snapshots_in(
         &self,
         data: &Path,

@@ -127,6 +127,7 @@ impl NodeHandle {
 
     /// A readable description of the actors and the configuration of the node. It changes when the
     /// node has restarted.
+    #[doc(hidden)]
     pub fn graph(&self) -> watch::Receiver<String> {
         self.state.graph.subscribe()
     }

@@ -3,7 +3,8 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use paxos_core::{ClusterId, Life, NodeId};
+use paxos_core::NodeId;
+use paxos_core::internal::{ClusterId, Life};
 
 use crate::actors::state::database::folder::{bytes_in, is_database};
 use crate::config::start_error::StartError;

@@ -7,10 +7,9 @@ use std::pin::pin;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use paxos_core::Life;
-use paxos_net::client::RejoinPlan;
-use paxos_net::protocol::PeerRefusal;
-use paxos_net::{Client, ClientConfig, ClientError, Credentials, Identity};
+use paxos_core::internal::Life;
+use paxos_net::internal::{Identity, PeerRefusal, RejoinPlan};
+use paxos_net::{Client, ClientConfig, ClientError, Credentials};
 use tokio::time::{sleep, timeout};
 
 use super::config::NodeConfig;

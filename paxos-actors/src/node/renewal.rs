@@ -5,8 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use paxos_net::Credentials;
-use paxos_net::endpoint::EndpointCertificate;
-use paxos_net::https::HttpsCertificate;
+use paxos_net::internal::{EndpointCertificate, HttpsCertificate};
 use tokio::time::{Instant, sleep};
 
 use crate::runtime::router::SharedRouter;

@@ -6,8 +6,10 @@ use std::io::{self, BufReader, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use paxos_core::internal::{LoggedVerdicts, drops_in_snapshot, original_snapshot, original_value};
-use paxos_core::{ClusterId, Configurations, Slot, StateMachine, Value};
+use paxos_core::internal::{
+    ClusterId, LoggedVerdicts, drops_in_snapshot, original_snapshot, original_value,
+};
+use paxos_core::{Configurations, Slot, StateMachine, Value};
 use tempfile::TempDir;
 use thiserror::Error;
 

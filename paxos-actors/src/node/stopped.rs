@@ -3,8 +3,8 @@
 use std::fs::File;
 use std::path::{Path, PathBuf};
 
-use paxos_core::internal::{DropGate, GateDecision, GateOptions};
-use paxos_core::{Configurations, ForkCheck, Recovered, Slot, StateMachine};
+use paxos_core::internal::{DropGate, ForkCheck, GateDecision, GateOptions, Recovered};
+use paxos_core::{Configurations, Slot, StateMachine};
 
 use super::replay::{LogReplay, LogReplayError, failed};
 use crate::actors::state::database::folder::{CONVERTED, LIVE};

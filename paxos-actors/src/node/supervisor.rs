@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use actix_rt::System;
 use futures_util::future::{BoxFuture, LocalBoxFuture};
-use paxos_core::format_duration;
+use paxos_core::internal::format_duration;
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 

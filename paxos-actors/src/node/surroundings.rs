@@ -2,8 +2,7 @@
 
 use std::path::Path;
 
-use paxos_net::Network;
-use paxos_net::authority::KeyKind;
+use paxos_net::internal::{KeyKind, Network};
 
 use crate::config::start_error::StartError;
 use crate::runtime::clock::Clock;

@@ -5,11 +5,8 @@ use std::fs::{self, DirEntry, File};
 use std::io::{self, BufReader, ErrorKind, Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
 
-use paxos_core::internal::change_service;
-use paxos_core::service::replica::service_of_snapshot;
-use paxos_core::{
-    ClusterId, Configurations, Membership, NodeId, Replica, Slot, StateMachine, Value,
-};
+use paxos_core::internal::{ClusterId, Replica, change_service, service_of_snapshot};
+use paxos_core::{Configurations, Membership, NodeId, Slot, StateMachine, Value};
 use tempfile::TempDir;
 use thiserror::Error;
 

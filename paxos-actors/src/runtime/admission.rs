@@ -130,7 +130,7 @@ impl NodeLoad {
     }
 
     /// What the log accepts.
-    pub fn log_capacity(&self) -> LogCapacity {
+    pub(crate) fn log_capacity(&self) -> LogCapacity {
         if self.log_queue > self.limits.log_queue {
             return LogCapacity::Stalled;
         }
@@ -190,7 +190,8 @@ impl NodeLoad {
 
 #[cfg(test)]
 mod tests {
-    use paxos_core::{Ballot, Batch, LocalMessage, Slot, Time, Value, receivers};
+    use paxos_core::internal::Batch;
+    use paxos_core::{Ballot, LocalMessage, Slot, Time, Value, receivers};
 
     use super::MessageRoute::{FromPeer, Own, ToPeer};
     use super::*;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use actix::{Message, Recipient};
 use parking_lot::Mutex;
 use paxos_core::Time;
-use paxos_net::wire::{BackupCondition, BackupProgress};
+use paxos_net::internal::{BackupCondition, BackupProgress};
 
 /// A further backup replaces the one that has been silent longest.
 const BACKUPS_MAX: usize = 16;

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use paxos_core::{Manifest, Slot, Time};
-use paxos_net::{CatchUpProgress, CatchUpStep as Step};
+use paxos_core::internal::Manifest;
+use paxos_core::{Slot, Time};
+use paxos_net::internal::{CatchUpProgress, CatchUpStep as Step};
 
 /// A transfer without a chunk for this long is not shown.
 const TRANSFER_SILENCE_MAX: Duration = Duration::from_secs(10);

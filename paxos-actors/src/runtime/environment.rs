@@ -4,11 +4,10 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use paxos_core::{
-    ClusterId, Election, Envelope, LeaderChange, Message, NodeId, Record, Role, Slot, Value,
-};
-use paxos_net::internal::keep_out_of_git;
-use paxos_net::{Credentials, Network};
+use paxos_core::internal::{ClusterId, Record};
+use paxos_core::{Election, Envelope, LeaderChange, Message, NodeId, Role, Slot, Value};
+use paxos_net::Credentials;
+use paxos_net::internal::{Network, keep_out_of_git};
 
 use crate::config::start_error::StartError;
 use crate::log::{

@@ -2,8 +2,9 @@
 
 use std::path::PathBuf;
 
-use paxos_core::{NodeId, RestoreError, Slot, Undecodable};
-use paxos_net::protocol::PeerRefusal;
+use paxos_core::internal::Undecodable;
+use paxos_core::{NodeId, RestoreError, Slot};
+use paxos_net::internal::PeerRefusal;
 use thiserror::Error;
 
 use crate::config::start_error::StartError;

@@ -5,7 +5,7 @@ use std::io;
 
 use paxos_core::Slot;
 use paxos_core::internal::CommandPlace;
-use paxos_net::FailedCommand;
+use paxos_net::internal::FailedCommand;
 
 use crate::log::drop_files::{HOOK_RECORD, REPORT_PREFIX};
 use crate::log::{Disk, replace_file};

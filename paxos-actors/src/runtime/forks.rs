@@ -5,8 +5,10 @@ use std::time::Duration;
 
 use actix::{Message, Recipient};
 use parking_lot::Mutex;
-use paxos_core::internal::{Descent, HistoryMark};
-use paxos_core::{Fork, ForkCheck, HistoryReport, Lineage, NodeId, UpkeepMessage, Value};
+use paxos_core::internal::{
+    Descent, Fork, ForkCheck, HistoryMark, HistoryReport, Lineage, UpkeepMessage,
+};
+use paxos_core::{NodeId, Value};
 
 use crate::runtime::peers::Peers;
 

@@ -6,9 +6,10 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use paxos_core::{Ballot, ElectionPhase, LeaderChange, Manifest, Slot, Time};
-use paxos_net::wire::PeerDetails;
-use paxos_net::{CommandRate, HealthFinding};
+use paxos_core::internal::{ElectionPhase, Manifest};
+use paxos_core::{Ballot, LeaderChange, Slot, Time};
+use paxos_net::HealthFinding;
+use paxos_net::internal::{CommandRate, PeerDetails};
 use tokio::time::Instant;
 
 use crate::runtime::catch_up::CatchUpMeter;

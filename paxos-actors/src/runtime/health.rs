@@ -2,10 +2,9 @@
 
 use std::time::Duration;
 
-use paxos_core::Life;
-use paxos_core::internal::{CommandPlace, DateError, SlotWait};
-use paxos_net::wire::DroppedCommand;
-use paxos_net::{HealthFinding, NodeStatus, Symptom, Versions, is_admin};
+use paxos_core::internal::{CommandPlace, DateError, Life, SlotWait};
+use paxos_net::internal::{DroppedCommand, Versions, is_admin};
+use paxos_net::{HealthFinding, NodeStatus, Symptom};
 
 use crate::log::DiskSpace;
 use crate::runtime::lag::Lag;

@@ -1,7 +1,7 @@
 //! Which node leads, and the fencing number if it is this one.
 
 use paxos_core::NodeId;
-use paxos_core::upkeep::UpkeepStatus;
+use paxos_core::internal::UpkeepStatus;
 
 /// Which node leads, as far as one node knows.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, actix::Message)]

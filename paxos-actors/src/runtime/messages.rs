@@ -7,13 +7,14 @@ use std::time::Duration;
 use actix::Message as ActixMessage;
 use bytes::Bytes;
 use parking_lot::Mutex;
-use paxos_core::internal::{CommandPlace, DropMessage, SurveyAnswer, SurveyRound};
-use paxos_core::{
-    Effect, Message, NodeId, Origin, Outcome, PeerRun, Persist, Position, Rejection, Slot, Status,
-    Time, TopicFilter, Value,
+use paxos_core::internal::{
+    CommandPlace, DropMessage, Origin, Outcome, PeerRun, SurveyAnswer, SurveyRound,
 };
-use paxos_net::protocol::{ClientRequest, Refused, Relay, Unavailable};
-use paxos_net::{Caller, FailedCommand};
+use paxos_core::{
+    Effect, Message, NodeId, Persist, Position, Rejection, Slot, Status, Time, TopicFilter, Value,
+};
+use paxos_net::internal::{Caller, ClientRequest, FailedCommand, Relay, Unavailable};
+use paxos_net::protocol::Refused;
 use tokio::sync::oneshot;
 
 /// To a role.

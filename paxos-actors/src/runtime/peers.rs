@@ -4,14 +4,12 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use parking_lot::Mutex;
-use paxos_core::internal::{is_forming, refuses_clients};
-use paxos_core::roles::election::successor::successors;
-use paxos_core::{
-    Heartbeat, HostedRoles, Life, Membership, MembershipStatus, NodeId, PeerRun, Slot,
-    UpkeepMessage,
+use paxos_core::internal::{
+    Heartbeat, HostedRoles, Life, MembershipStatus, PeerRun, UpkeepMessage, is_forming,
+    refuses_clients, successors,
 };
-use paxos_net::protocol::{Hello, PeerRefusal};
-use paxos_net::{AddressSource, Links};
+use paxos_core::{Membership, NodeId, Slot};
+use paxos_net::internal::{AddressSource, Hello, Links, PeerRefusal};
 
 use crate::runtime::failure::Failure;
 

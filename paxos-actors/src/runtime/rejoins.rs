@@ -1,6 +1,7 @@
 //! Whether a member may begin a rejoin.
 
-use paxos_core::{FrameworkVersion, MembershipStatus, NodeId};
+use paxos_core::internal::MembershipStatus;
+use paxos_core::{FrameworkVersion, NodeId};
 
 use crate::runtime::router::Router;
 

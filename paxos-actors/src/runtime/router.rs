@@ -10,10 +10,10 @@ use std::time::Duration;
 
 use actix::Recipient;
 use futures_util::FutureExt;
-use paxos_core::upkeep::UpkeepInput;
+use paxos_core::internal::{MembershipStatus, UpkeepInput};
 use paxos_core::{
-    Configurations, Envelope, Input, LearnerMessage, LocalMessage, Membership, MembershipStatus,
-    Message, NodeId, RoleKind, Slot, Time, receivers,
+    Configurations, Envelope, Input, LearnerMessage, LocalMessage, Membership, Message, NodeId,
+    RoleKind, Slot, Time, receivers,
 };
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::sync::watch;
@@ -404,7 +404,8 @@ mod tests {
 
     use actix::{Actor, Context, Handler};
     use bytes::Bytes;
-    use paxos_core::{Ballot, Batch, Effect, Value};
+    use paxos_core::internal::Batch;
+    use paxos_core::{Ballot, Effect, Value};
 
     use super::*;
     use crate::actors::log::tests::{Nobody, router};

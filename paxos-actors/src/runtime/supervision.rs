@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use paxos_core::internal::rewind_events;
-use paxos_core::{EventBuffer, Slot};
+use paxos_core::Slot;
+use paxos_core::internal::{EventBuffer, rewind_events};
 
 use crate::runtime::service::current_call::CurrentCall;
 use crate::runtime::stuck_call::StuckCall;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use paxos_core::Time;
-use paxos_net::CommandRate;
+use paxos_net::internal::CommandRate;
 use tokio::time::Instant;
 
 /// After this long without a batch, the commit time is forgotten.

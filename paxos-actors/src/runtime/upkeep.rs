@@ -1,4 +1,4 @@
-//! How other parts of a node reach its [`Upkeep`](paxos_core::Upkeep), and what they know of it.
+//! How other parts of a node reach its [`Upkeep`](paxos_core::internal::Upkeep), and what they know of it.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use actix::{Message, Recipient};
 use parking_lot::Mutex;
-use paxos_core::upkeep::{Paths, UpkeepInput, UpkeepStatus};
-use paxos_core::{FrameworkVersion, LinkMeasurement, NodeId, Time};
+use paxos_core::internal::{LinkMeasurement, Paths, UpkeepInput, UpkeepStatus};
+use paxos_core::{FrameworkVersion, NodeId, Time};
 use tokio::sync::watch;
 
 use crate::runtime::service::current_call::CurrentCall;

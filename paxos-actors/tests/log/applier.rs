@@ -3,17 +3,14 @@
 use std::collections::BTreeMap;
 
 use paxos_actors::internal::{
-    AnyReplica, Applier, ApplyError, ApplyHost, ApplyOutput, ApplyStep, OpenedGate, StateStore,
-    open_log,
+    AnyReplica, Applier, ApplyError, ApplyHost, ApplyOutput, ApplyStep, Disk, LogOptions,
+    OpenedGate, StateStore, open_log,
 };
-use paxos_actors::log::{Disk, LogOptions};
-use paxos_core::encoding::marks;
-use paxos_core::internal::{DropEntry, GateOptions};
-use paxos_core::{
-    Applied, ClusterEntry, Configurations, EventBufferOptions, ForkCheck, FrameworkVersion,
-    IdempotencyKey, Learner, LearnerOptions, LogDigest, Operation, Outcome, Record, Replica, Slot,
-    SnapshotSchedule, StateDigest, Time, Value,
+use paxos_core::internal::{
+    Applied, ClusterEntry, DropEntry, EventBufferOptions, ForkCheck, GateOptions, LearnerOptions,
+    LogDigest, Operation, Outcome, Record, Replica, SnapshotSchedule, StateDigest, marks,
 };
+use paxos_core::{Configurations, FrameworkVersion, IdempotencyKey, Learner, Slot, Time, Value};
 
 use crate::repetitions::short_or_full;
 use crate::sum::Sum;

@@ -1,7 +1,8 @@
 //! Crashes and failing disks: every acknowledged record must survive.
 
-use paxos_actors::log::{DiskSpace, LogError, MemoryDisk, OpenError};
-use paxos_core::{FrameworkVersion, Random, Record, Recovered, Slot};
+use paxos_actors::internal::{DiskSpace, LogError, MemoryDisk, OpenError};
+use paxos_core::internal::{Record, Recovered};
+use paxos_core::{FrameworkVersion, Random, Slot};
 
 use crate::repetitions::short_or_full;
 use crate::support::*;
@@ -44,7 +45,7 @@ impl Ledger {
     }
 
     /// Writes a random number of groups, or stops when the log fails.
-    fn write(&mut self, log: &mut paxos_actors::log::Log, random: &mut Random) {
+    fn write(&mut self, log: &mut paxos_actors::internal::Log, random: &mut Random) {
         for _ in 0..random.below(12) {
             let group = group(random, self.groups.len() as u64 + 1);
             self.groups.push(group);

@@ -3,8 +3,9 @@
 
 use std::path::Path;
 
-use paxos_actors::log::{FrameError, Log, LogOptions, MemoryDisk, OpenError};
-use paxos_core::{ClusterId, NodeId, Record, Recovered};
+use paxos_actors::internal::{FrameError, Log, LogOptions, MemoryDisk, OpenError};
+use paxos_core::NodeId;
+use paxos_core::internal::{ClusterId, Record, Recovered};
 
 use crate::repetitions::repetitions;
 use crate::support::*;

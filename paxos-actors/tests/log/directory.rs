@@ -5,11 +5,11 @@ use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::Path;
 use std::process::Command;
 
-use paxos_actors::log::{
+use paxos_actors::internal::{
     Directory, DirectoryLock, Disk, DiskError, LockError, Log, LogOptions, OpenError, format,
 };
 use paxos_core::FrameworkVersion;
-use paxos_core::Recovered;
+use paxos_core::internal::Recovered;
 
 use crate::support::*;
 
@@ -55,7 +55,7 @@ fn released_segments_are_removed_from_the_real_directory() {
     for slot in 1..=60 {
         log.append(&[accepted(slot, 1, &"v".repeat(1000))]).unwrap();
     }
-    log.append(&[paxos_core::Record::Trimmed(paxos_core::Slot(61))]).unwrap();
+    log.append(&[paxos_core::internal::Record::Trimmed(paxos_core::Slot(61))]).unwrap();
     let segments = || {
         let entries = fs::read_dir(place.path()).unwrap().map(|entry| entry.unwrap().file_name());
         entries.filter(|name| name.to_string_lossy().ends_with(".seg")).count()

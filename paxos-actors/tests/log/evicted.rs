@@ -1,12 +1,12 @@
 //! Votes and values that have left memory.
 
-use paxos_actors::internal::{EvictedLog, open_log};
-use paxos_actors::log::{Inspection, Log, LogOptions};
-use paxos_core::internal::VoteFetch;
+use paxos_actors::internal::{EvictedLog, Inspection, Log, LogOptions, open_log};
+use paxos_core::internal::{
+    AcceptorOptions, LearnerOptions, Record, Recovered, Restored, SnapshotSchedule, VoteFetch,
+};
 use paxos_core::{
-    Acceptor, AcceptorMessage, AcceptorOptions, Configurations, Effect, Input, Learner,
-    LearnerOptions, Message, ProposerMessage, Random, Record, Recovered, Restored, Role, Slot,
-    SnapshotSchedule, Time,
+    Acceptor, AcceptorMessage, Configurations, Effect, Input, Learner, Message, ProposerMessage,
+    Random, Role, Slot, Time,
 };
 
 use crate::support::{

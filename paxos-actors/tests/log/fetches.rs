@@ -4,8 +4,9 @@
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use paxos_actors::log::{ChunkResult, MemoryDisk, SnapshotError, Snapshots};
-use paxos_core::{ClusterId, Manifest, Random, Slot};
+use paxos_actors::internal::{ChunkResult, MemoryDisk, SnapshotError, Snapshots};
+use paxos_core::internal::{ClusterId, Manifest};
+use paxos_core::{Random, Slot};
 
 use crate::repetitions::short_or_full;
 use crate::support::{POLYNOMIAL, cut_power};

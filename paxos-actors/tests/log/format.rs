@@ -1,7 +1,8 @@
 //! The bytes on disk, and reading them back.
 
-use paxos_actors::log::{FormatError, OpenError};
-use paxos_core::{FrameworkVersion, NodeId, PeerRun, Record, Slot, Value};
+use paxos_actors::internal::{FormatError, OpenError};
+use paxos_core::internal::{PeerRun, Record};
+use paxos_core::{FrameworkVersion, NodeId, Slot, Value};
 use proptest::prelude::*;
 
 use crate::repetitions::short_or_full;

@@ -11,10 +11,9 @@ use std::fmt::Write;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use paxos_actors::log::{Inspection, MemoryDisk};
-use paxos_core::{
-    Membership, NodeId, Origin, PeerRun, Reconfigure, Record, Recovered, Slot, Synced, Value,
-};
+use paxos_actors::internal::{Inspection, MemoryDisk};
+use paxos_core::internal::{Origin, PeerRun, Reconfigure, Record, Recovered, Synced};
+use paxos_core::{Membership, NodeId, Slot, Value};
 
 use crate::support::*;
 
@@ -30,7 +29,7 @@ fn script() -> (Machine, Recovered) {
     let machine = Machine::with_format_8();
     let mut log = machine.start();
     let mut written = Recovered::default();
-    let mut group = |log: &mut paxos_actors::log::Log, records: &[Record]| {
+    let mut group = |log: &mut paxos_actors::internal::Log, records: &[Record]| {
         records.iter().for_each(|record| written.absorb(record.clone()));
         log.append(records).unwrap();
         log.release().unwrap();

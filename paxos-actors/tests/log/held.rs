@@ -2,9 +2,9 @@
 
 use std::ops::Range;
 
-use paxos_actors::internal::{HeldEffects, open_log};
-use paxos_actors::log::{Log, LogOptions};
-use paxos_core::{Effect, Record, Slot, Value};
+use paxos_actors::internal::{HeldEffects, Log, LogOptions, open_log};
+use paxos_core::internal::Record;
+use paxos_core::{Effect, Slot, Value};
 
 use crate::support::{CLUSTER, FIRST, FRAMES_FROM, Machine, NODE, ballot, trimmed};
 use crate::values::batch;

@@ -1,7 +1,8 @@
 //! Inspection of an intact log, a log with a torn tail, and a damaged log.
 
-use paxos_actors::log::{FrameError, Inspection, MemoryDisk, OpenError, SegmentReport};
-use paxos_core::{ClusterId, NodeId, Slot};
+use paxos_actors::internal::{FrameError, Inspection, MemoryDisk, OpenError, SegmentReport};
+use paxos_core::internal::ClusterId;
+use paxos_core::{NodeId, Slot};
 
 use crate::support::*;
 

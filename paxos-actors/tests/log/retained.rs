@@ -3,8 +3,9 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use paxos_actors::log::{DiskSpace, Log, LogError, LogReaderId};
-use paxos_core::{NodeId, Record, Slot};
+use paxos_actors::internal::{DiskSpace, Log, LogError, LogReaderId};
+use paxos_core::internal::Record;
+use paxos_core::{NodeId, Slot};
 
 use crate::support::{Machine, accepted, ballot, chosen, cut_power, trimmed};
 use crate::values::batch;

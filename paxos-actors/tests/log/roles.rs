@@ -1,12 +1,14 @@
 //! Roles on top of the log, as in a node. Promises, accepted values, ballots and the state must
 //! survive a power failure at any time.
 
-use paxos_actors::log::{Log, OpenError};
-use paxos_core::roles::acceptor::AcceptorReply;
+use paxos_actors::internal::{Log, OpenError};
+use paxos_core::internal::{
+    AcceptorOptions, AcceptorReply, LearnerOptions, Operation, Promise, Record, Recovered, Replica,
+    Restored,
+};
 use paxos_core::{
-    Acceptor, AcceptorMessage, AcceptorOptions, Ballot, Configurations, Input, Learner,
-    LearnerMessage, LearnerOptions, LocalMessage, Message, NodeId, Operation, Promise, Proposer,
-    ProposerMessage, ProposerOptions, Random, Record, Recovered, Replica, Restored, Role,
+    Acceptor, AcceptorMessage, Ballot, Configurations, Input, Learner, LearnerMessage,
+    LocalMessage, Message, NodeId, Proposer, ProposerMessage, ProposerOptions, Random, Role,
     SessionId, Slot, Time, Value,
 };
 

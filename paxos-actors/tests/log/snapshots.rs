@@ -3,8 +3,9 @@
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use paxos_actors::log::{ChunkResult, Directory, MemoryDisk, SnapshotError, Snapshots};
-use paxos_core::{ClusterId, Manifest, Random, Slot};
+use paxos_actors::internal::{ChunkResult, Directory, MemoryDisk, SnapshotError, Snapshots};
+use paxos_core::internal::{ClusterId, Manifest};
+use paxos_core::{Random, Slot};
 
 use crate::support::cut_power;
 

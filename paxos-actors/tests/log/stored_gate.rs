@@ -1,9 +1,8 @@
 //! The note and the ledger, with which a replica takes part in drops.
 
-use paxos_actors::internal::StoredGate;
-use paxos_actors::log::{DiskError, Inspection, OpenError};
-use paxos_core::internal::{CommandPlace, DropEntry, GateDecision, GateOptions};
-use paxos_core::{ClusterEntry, Configurations, FrameworkVersion, Slot};
+use paxos_actors::internal::{DiskError, Inspection, OpenError, StoredGate};
+use paxos_core::internal::{ClusterEntry, CommandPlace, DropEntry, GateDecision, GateOptions};
+use paxos_core::{Configurations, FrameworkVersion, Slot};
 
 use crate::support::{CLUSTER, Machine, NODE, cut_power, identity};
 use crate::values::batch;

@@ -4,13 +4,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
-use paxos_actors::log::{
+use paxos_actors::internal::{
     DataIdentity, FormatError, Log, LogOptions, MemoryDisk, OpenError, format,
 };
-use paxos_core::FrameworkVersion;
-use paxos_core::{
-    Ballot, ClusterId, MemberRole, Membership, NodeId, Random, Record, Recovered, Slot,
-};
+use paxos_core::internal::{ClusterId, Record, Recovered};
+use paxos_core::{Ballot, FrameworkVersion, MemberRole, Membership, NodeId, Random, Slot};
 
 use crate::values::batch;
 

@@ -2,7 +2,7 @@
 
 use std::io::ErrorKind;
 
-use paxos_actors::log::{Directory, Disk, LogError, LogReaderId, OpenError, format};
+use paxos_actors::internal::{Directory, Disk, LogError, LogReaderId, OpenError, format};
 use paxos_core::{FrameworkVersion, Slot};
 
 use crate::support::*;

@@ -1,7 +1,8 @@
 //! A write loses one sector in a power cut, and commands contain bytes that suit the checksum.
 
-use paxos_actors::log::{Log, LogOptions, OpenError, SECTOR};
-use paxos_core::{Record, Recovered, Slot};
+use paxos_actors::internal::{Log, LogOptions, OpenError, SECTOR};
+use paxos_core::Slot;
+use paxos_core::internal::{Record, Recovered};
 
 use crate::support::*;
 use crate::values::batch;

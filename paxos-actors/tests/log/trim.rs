@@ -1,7 +1,8 @@
 //! Trimming the log and reusing its files, over many segments.
 
-use paxos_actors::log::{Disk, Log, LogError, MemoryDisk, OpenError};
-use paxos_core::{Random, Record, Recovered, Slot};
+use paxos_actors::internal::{Disk, Log, LogError, MemoryDisk, OpenError};
+use paxos_core::internal::{Record, Recovered};
+use paxos_core::{Random, Slot};
 
 use crate::crash::Ledger;
 use crate::repetitions::short_or_full;

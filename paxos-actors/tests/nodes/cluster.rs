@@ -1,6 +1,8 @@
 //! Three nodes in one process, connected over real QUIC connections, with logs on disk.
 
-use paxos_actors::{Node, Preset, StartError};
+use paxos_actors::Node;
+use paxos_actors::config::StartError;
+use paxos_actors::node::bootstrap::Preset;
 use paxos_core::{Position, TopicFilter};
 use paxos_net::{Watched, Watcher};
 

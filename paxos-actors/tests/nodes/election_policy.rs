@@ -1,8 +1,8 @@
 //! A node runs an election policy that its user has written.
 
-use paxos_actors::{
-    Effect, Election, Envelope, Environment, Input, LocalMessage, NodeId, Role, Status, Time,
-};
+use paxos_actors::driver::{Effect, Envelope, Environment, Input, LocalMessage, Role, Status};
+use paxos_actors::election::Election;
+use paxos_actors::{NodeId, Time};
 
 use crate::sum::Sum;
 use crate::support::Cluster;

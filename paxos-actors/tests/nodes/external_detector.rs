@@ -4,7 +4,8 @@
 #[allow(dead_code, reason = "its main is not called here")]
 mod example;
 
-use paxos_actors::{NodeId, NotExternal};
+use paxos_actors::NodeId;
+use paxos_actors::node::NotExternal;
 
 use crate::sum::Sum;
 use crate::support::Cluster;

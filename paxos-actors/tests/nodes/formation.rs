@@ -3,21 +3,20 @@
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use paxos_actors::client::{ClusterSecret, PeerAccess, PeerList, Variables};
-use paxos_actors::clock::{Clock, RuntimeClock};
-use paxos_actors::internal::FoundingCommand;
+use paxos_actors::client::{
+    ClientConfig, ClientError, ClusterSecret, PeerAccess, PeerList, ReadLevel, TopicFilter,
+    Variables,
+};
+use paxos_actors::driver::MemberRole;
+use paxos_actors::internal::{Clock, FoundingCommand, RuntimeClock};
 use paxos_actors::node::Symptom;
-use paxos_actors::{
-    Client, ClientConfig, ClientError, MemberRole, Node, NodeId, NodeOf, PeerConfig, Position,
-    ReadLevel, StateMachine, TopicFilter,
-};
+use paxos_actors::service::Position;
+use paxos_actors::{Client, Node, NodeId, NodeOf, PeerConfig, StateMachine};
 use paxos_core::Membership;
-use paxos_net::authority::KeyKind;
-use paxos_net::identity::ANY_CLUSTER;
 use paxos_net::internal::{
-    FormationTerms, FoundingStance, WaitingEndpoint, WaitingPeer, derive_authority,
+    ANY_CLUSTER, FormationTerms, FoundingStance, Identity, KeyKind, Network, WaitingEndpoint,
+    WaitingPeer, derive_authority,
 };
-use paxos_net::{Identity, Network};
 use tempfile::TempDir;
 use tokio::sync::mpsc::unbounded_channel;
 use tokio::time::timeout;
@@ -94,7 +93,11 @@ impl Hosts {
         let terms = FormationTerms {
             peers: self.list(listed),
             service: Sum::NAME.to_owned(),
-            policy: paxos_actors::Preset::default().election.policy.full_name().to_owned(),
+            policy: paxos_actors::node::bootstrap::Preset::default()
+                .election
+                .policy
+                .full_name()
+                .to_owned(),
             restores: false,
         };
         let bind = address.parse().unwrap();

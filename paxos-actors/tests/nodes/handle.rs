@@ -9,10 +9,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use actix::{Actor, Handler};
-use paxos_actors::{
-    Client, ClientError, ElectionPolicy, Failure, IdempotencyKey, Leadership, MemberRole,
-    NodeHandle, NodeId, NodeStep, Position, Published, StartError, TopicFilter, Watched,
-};
+use paxos_actors::client::{ClientError, TopicFilter, Watched};
+use paxos_actors::config::StartError;
+use paxos_actors::driver::{MemberRole, NodeStep};
+use paxos_actors::election::{ElectionPolicy, Leadership};
+use paxos_actors::node::{Failure, Published};
+use paxos_actors::service::{IdempotencyKey, Position};
+use paxos_actors::{Client, NodeHandle, NodeId};
 use paxos_core::{LearnerMessage, Message, RoleKind};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::time::timeout;

@@ -3,9 +3,12 @@
 use std::fs;
 use std::time::Duration;
 
-use paxos_actors::log::Snapshots;
+use paxos_actors::client::Credentials;
+use paxos_actors::config::ClusterFile;
+use paxos_actors::driver::MemberRole;
+use paxos_actors::internal::Snapshots;
 use paxos_actors::node::Symptom;
-use paxos_actors::{ClusterFile, Credentials, MemberRole, NodeId, NodeOf};
+use paxos_actors::{NodeId, NodeOf};
 
 use crate::own_service::fixtures::assert_says;
 use crate::sum::Sum;

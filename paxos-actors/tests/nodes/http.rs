@@ -19,10 +19,11 @@ use crate::sum::Sum;
 use crate::support::Cluster;
 use actix_web::HttpResponse;
 use actix_web::web::get;
+use paxos_actors::client::{ReadLevel, TopicFilter};
+use paxos_actors::config::StartError;
 use paxos_actors::http::{BODY_MAX, HttpCaller, HttpError, Method, Routes};
-use paxos_actors::{
-    NodeHandle, NodeId, ReadLevel, SessionId, StartError, StateMachine, TopicFilter,
-};
+use paxos_actors::service::SessionId;
+use paxos_actors::{NodeHandle, NodeId, StateMachine};
 use serde::Serialize;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
@@ -371,7 +372,7 @@ fn a_client_can_be_sent_to_other_threads() {
     fn check<T: Clone + Send + Sync>() {}
     check::<paxos_actors::Client>();
     // A service needs nothing but this crate.
-    let _: (SessionId, paxos_actors::Time, paxos_actors::Position);
+    let _: (SessionId, paxos_actors::Time, paxos_actors::service::Position);
     assert_eq!(Sum::NAME, "sum");
 }
 

@@ -5,10 +5,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, OnceLock};
 use std::time::Duration;
 
-use paxos_actors::node::{HealthFinding, Severity, Symptom};
-use paxos_actors::{
-    ClientError, Context, Failure, NodeOf, Position, StateMachine, Time, TopicFilter,
-};
+use paxos_actors::client::{ClientError, TopicFilter};
+use paxos_actors::node::{Failure, HealthFinding, Severity, Symptom};
+use paxos_actors::service::Position;
+use paxos_actors::{Context, NodeOf, StateMachine, Time};
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc::unbounded_channel;
 use tokio::time::timeout;

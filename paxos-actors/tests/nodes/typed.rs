@@ -5,11 +5,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures_util::{FutureExt, StreamExt, TryStreamExt};
-use paxos_actors::http::{HttpCallerOf, Method, web};
-use paxos_actors::{
-    Client, ClientConfig, ClientError, ClientOf, EventOf, EventStream, IdempotencyKey, Node,
-    NodeId, NodeOf, Position, ReadLevel, TopicFilter, WatchError,
+use paxos_actors::client::{
+    ClientConfig, ClientError, EventOf, EventStream, ReadLevel, TopicFilter, WatchError,
 };
+use paxos_actors::http::{HttpCallerOf, Method, web};
+use paxos_actors::service::{IdempotencyKey, Position};
+use paxos_actors::{Client, ClientOf, Node, NodeId, NodeOf};
 use tokio::sync::Notify;
 use tokio::time::timeout;
 

@@ -4,14 +4,13 @@
 //! quorum can choose new values for slots that another node has applied: the history *forks*.
 //!
 //! - [`RunAncestry`] lets a peer recognise the old disk.
-//! - [`Lineage`](crate::Lineage) shows whether one history continues another.
+//! - [`Lineage`](crate::protocol::lineage::Lineage) shows whether one history continues another.
 //! - [`ForkCheck`] stops one side of a fork before it loses anything.
 
-mod fork_check;
-mod runs;
+pub(crate) mod fork_check;
+pub(crate) mod runs;
 
 pub use fork_check::ForkCheck;
-pub use runs::{LostData, RunAncestry};
 
 #[cfg(test)]
 mod tests;

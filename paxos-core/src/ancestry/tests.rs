@@ -1,6 +1,7 @@
 use std::time::Duration;
 
 use super::runs::RUNS_MAX;
+use super::runs::{LostData, RunAncestry};
 use super::*;
 use crate::base::ids::{Ballot, NodeId, Slot, Time};
 use crate::base::random::Random;

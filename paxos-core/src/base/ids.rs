@@ -74,6 +74,7 @@ impl Slot {
     }
 
     /// The slot `distance` positions later, saturating.
+    #[doc(hidden)]
     pub fn plus(self, distance: u64) -> Slot {
         Slot(self.0.saturating_add(distance))
     }
@@ -126,7 +127,7 @@ pub struct Ballot {
     /// The node that leads under this ballot.
     pub node: NodeId,
     /// How many times that node has started, counted on from the beginning of its
-    /// [`Life`](crate::Life).
+    /// [`Life`](crate::base::life::Life).
     pub incarnation: u64,
 }
 
@@ -135,6 +136,7 @@ impl Ballot {
     pub const ZERO: Ballot = Ballot { round: 0, node: NodeId(0), incarnation: 0 };
 
     /// The highest round that a campaign can use.
+    #[doc(hidden)]
     pub const ROUND_MAX: u64 = 1 << 62;
 
     /// Up to this round, a ballot may be any number of rounds above the known ones.
@@ -145,14 +147,14 @@ impl Ballot {
     const ROUND_STEP_MAX: u64 = 1 << 32;
 
     /// Whether a node can have created this ballot.
-    pub fn is_sound(self) -> bool {
+    pub(crate) fn is_sound(self) -> bool {
         self.round > 0 && self.round <= Self::ROUND_MAX
     }
 
     /// Whether a node that has seen rounds up to `round` accepts this ballot as genuine. Without
     /// this limit, one corrupt message could use up all rounds, and no election would ever succeed
     /// again.
-    pub fn is_within_reach_of(self, round: u64) -> bool {
+    pub(crate) fn is_within_reach_of(self, round: u64) -> bool {
         let highest = Self::UNLIMITED_ROUNDS.max(round.saturating_add(Self::ROUND_STEP_MAX));
         self.is_sound() && self.round <= highest
     }

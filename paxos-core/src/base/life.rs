@@ -16,7 +16,7 @@ const TAG_SHIFT: u32 = 32;
 /// members that share an id. `docs/internals/rejoin.md` in the repository has the argument.
 ///
 /// Invariant: the incarnations of a life exceed those of all earlier ones. So two lives never use
-/// the same [`Ballot`] or [`Origin`](crate::Origin).
+/// the same [`Ballot`] or [`Origin`](crate::base::ids::Origin).
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]

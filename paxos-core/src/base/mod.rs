@@ -8,6 +8,3 @@ pub mod random;
 mod rules;
 pub(crate) mod text;
 pub(crate) mod version;
-
-pub use life::Life;
-pub use version::{FrameworkVersion, VersionEnvelope};

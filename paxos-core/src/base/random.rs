@@ -38,6 +38,7 @@ impl Random {
     }
 
     /// Returns a duration below `bound`, in whole microseconds.
+    #[doc(hidden)]
     pub fn duration_below(&mut self, bound: Duration) -> Duration {
         Duration::from_micros(self.below(bound.as_micros() as u64))
     }

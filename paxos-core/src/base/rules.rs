@@ -26,6 +26,7 @@ impl FrameworkVersion {
     }
 
     /// A change of membership can begin the next life of a member.
+    #[doc(hidden)]
     pub fn has_lives(self) -> bool {
         self >= Self::V3
     }

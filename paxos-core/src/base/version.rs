@@ -19,7 +19,7 @@ impl FrameworkVersion {
     pub const V1: Self = Self(1);
     /// Release 0.2.0. It adds [`VersionEnvelope`].
     pub const V2: Self = Self(2);
-    /// Release 0.3.0. It adds the [`Lineage`](crate::Lineage) of the log, and refuses unknown
+    /// Release 0.3.0. It adds the [`Lineage`](crate::protocol::lineage::Lineage) of the log, and refuses unknown
     /// idempotency keys in a batch that others have overtaken.
     pub const V3: Self = Self(3);
     /// Release 0.4.0. Nodes send each other their memberships and the condition of their links.
@@ -30,8 +30,10 @@ impl FrameworkVersion {
     pub const LATEST: Self = Self::V4;
     /// The lowest version whose data this program opens without a migration. Every log that begins
     /// empty begins in it.
+    #[doc(hidden)]
     pub const OLDEST_DATA: Self = Self::V1;
     /// The lowest version whose nodes and clients can connect to this program.
+    #[doc(hidden)]
     pub const OLDEST_PEER: Self = Self::V4;
 
     /// The number of its network protocol.
@@ -40,21 +42,24 @@ impl FrameworkVersion {
     }
 
     /// The format number of its data directories.
+    #[doc(hidden)]
     pub const fn data_format(self) -> u32 {
         self.counted_from(8)
     }
 
     /// The format number of its snapshots.
-    pub const fn snapshot_format(self) -> u32 {
+    pub(crate) const fn snapshot_format(self) -> u32 {
         self.counted_from(4)
     }
 
     /// The versions whose data this program opens, lowest first.
+    #[doc(hidden)]
     pub fn readable() -> impl Iterator<Item = Self> {
         (Self::OLDEST_DATA.0..=Self::LATEST.0).map(Self)
     }
 
     /// The version for a connection to a program with this protocol; `None` if it is too old.
+    #[doc(hidden)]
     pub fn negotiate(protocol: u32) -> Option<Self> {
         let common = Self::readable().filter(|version| version.protocol() <= protocol).last();
         common.filter(|common| *common >= Self::OLDEST_PEER)

@@ -186,6 +186,7 @@ impl ClusterEvidence {
 impl Membership {
     /// The first thing that these nodes lack to elect a leader and to choose commands, if all of
     /// them work and hear each other. Nodes that are not members count for nothing.
+    #[doc(hidden)]
     pub fn shortfall(&self, nodes: &[NodeId]) -> Option<Shortfall> {
         let mut evidence = ClusterEvidence::default();
         for node in nodes {

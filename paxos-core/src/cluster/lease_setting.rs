@@ -15,7 +15,7 @@ pub struct LeaseSetting {
     pub is_fixed: bool,
 }
 
-/// The content of [`ClusterEntry::Lease`](crate::ClusterEntry::Lease).
+/// The content of [`ClusterEntry::Lease`](crate::protocol::entry::ClusterEntry::Lease).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum LeaseChange {

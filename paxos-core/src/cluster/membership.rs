@@ -3,7 +3,7 @@
 mod encoding;
 pub mod hosted_roles;
 mod rejoins;
-mod shortfall;
+pub(crate) mod shortfall;
 
 use rejoins::Rejoins;
 pub use shortfall::Shortfall;
@@ -44,7 +44,7 @@ pub struct Membership {
     /// changes (Lamport, *Reconfiguring a State Machine*, 2010).
     pub alpha: u64,
     /// The initial length of a leader lease; zero disables leases. Never changes: a
-    /// [`LeaseSetting`](crate::LeaseSetting) overrides it.
+    /// [`LeaseSetting`](crate::cluster::lease_setting::LeaseSetting) overrides it.
     pub lease: Duration,
     /// How much faster one clock may run than another, in parts per million. Never changes.
     pub drift_ppm: u64,
@@ -88,6 +88,7 @@ impl fmt::Display for MemberRole {
 
 impl MemberRole {
     /// Every role.
+    #[doc(hidden)]
     pub const ALL: [MemberRole; 4] =
         [MemberRole::Voter, MemberRole::Witness, MemberRole::Learner, MemberRole::ReadReplica];
 
@@ -102,11 +103,13 @@ impl MemberRole {
     }
 
     /// Whether the member votes.
+    #[doc(hidden)]
     pub fn accepts(self) -> bool {
         matches!(self, MemberRole::Voter | MemberRole::Witness)
     }
 
     /// Whether the member learns the chosen values and stores the state.
+    #[doc(hidden)]
     pub fn learns(self) -> bool {
         self != MemberRole::Witness
     }
@@ -202,10 +205,12 @@ pub const MEMBERS_MAX: usize = 64;
 
 impl Membership {
     /// Default of [`Membership::alpha`], in slots.
+    #[doc(hidden)]
     pub const ALPHA: u64 = 256;
 
     /// Default of [`Membership::lease`]. After a leader has failed, its lease delays the next one
     /// by up to this time.
+    #[doc(hidden)]
     pub const LEASE: Duration = Duration::from_millis(100);
 
     /// A membership of voters with majority quorums and default settings.
@@ -242,12 +247,14 @@ impl Membership {
     }
 
     /// This membership for a service with this name and version.
+    #[doc(hidden)]
     pub fn with_service(self, name: &str, version: u32) -> Self {
         Membership { service: name.to_owned(), service_version: version, ..self }
     }
 
     /// Whether a cluster with this membership runs the service `name`. A membership without a name
     /// belongs to a test that runs parts of a node.
+    #[doc(hidden)]
     pub fn runs(&self, name: &str) -> bool {
         self.service == name || self.service.is_empty()
     }
@@ -256,6 +263,7 @@ impl Membership {
     ///
     /// # Errors
     /// [`MembershipError::NoWindow`] for 0.
+    #[doc(hidden)]
     pub fn with_alpha(mut self, alpha: u64) -> Result<Self, MembershipError> {
         if alpha == 0 {
             return Err(MembershipError::NoWindow);
@@ -265,6 +273,7 @@ impl Membership {
     }
 
     /// A hash of the membership. Nodes with different initial memberships reject each other by it.
+    #[doc(hidden)]
     pub fn fingerprint(&self) -> u64 {
         let encoded = postcard::to_stdvec(self);
         XxHash3_64::oneshot(&encoded.expect("a membership is plain data and always encodes"))
@@ -286,6 +295,7 @@ impl Membership {
     ///
     /// # Errors
     /// [`MembershipError::NotAMember`], [`MembershipError::Already`] and errors of [`Quorums`].
+    #[doc(hidden)]
     pub fn with_role(&self, node: NodeId, role: MemberRole) -> Result<Self, MembershipError> {
         let mut next = self.clone();
         let member = next.members.get_mut(&node).ok_or(MembershipError::NotAMember { node })?;
@@ -300,6 +310,7 @@ impl Membership {
     ///
     /// # Errors
     /// [`MembershipError::NotAMember`] and [`MembershipError::AddressTaken`].
+    #[doc(hidden)]
     pub fn with_addresses(
         &self,
         moved: &BTreeMap<NodeId, String>,
@@ -344,6 +355,7 @@ impl Membership {
     }
 
     /// Whether the node was a member earlier and is not one now.
+    #[doc(hidden)]
     pub fn has_removed(&self, node: NodeId) -> bool {
         node < self.next_id && !self.members.contains_key(&node)
     }
@@ -398,6 +410,7 @@ impl Membership {
     }
 
     /// The members that can lead, by id.
+    #[doc(hidden)]
     pub fn candidates(&self) -> impl Iterator<Item = NodeId> + '_ {
         self.members.iter().filter(|(_, member)| member.role.leads()).map(|(node, _)| *node)
     }
@@ -410,6 +423,7 @@ impl Membership {
     /// can consist of witnesses alone, acceptors and replicas can be lost independently. If the
     /// cluster tolerates the loss of f acceptors, f + 1 replicas must then have a snapshot. In a
     /// membership with fewer replicas, witnesses never trim.
+    #[doc(hidden)]
     pub fn has_enough_snapshots(&self, replicas: &[NodeId]) -> bool {
         let holders: Vec<_> = self.replicas().filter(|node| replicas.contains(node)).collect();
         let enough = if self.replicas_meet_quorums() {
@@ -422,12 +436,14 @@ impl Membership {
 
     /// Whether snapshots on all replicas would be enough for [`Membership::has_enough_snapshots`].
     /// If not, witnesses keep their whole log, and no removal of a node ever completes.
+    #[doc(hidden)]
     pub fn can_have_enough_snapshots(&self) -> bool {
         self.has_enough_snapshots(&self.replicas().collect::<Vec<_>>())
     }
 
     /// The minimum number of replicas with a snapshot, if a phase 1 quorum can consist of witnesses
     /// alone; otherwise `None`.
+    #[doc(hidden)]
     pub fn replicas_needed(&self) -> Option<u64> {
         let needed = (self.quorums.survivable_losses() as u64 + 1).max(self.snapshot_replicas);
         (!self.replicas_meet_quorums()).then_some(needed)
@@ -503,6 +519,7 @@ impl Configurations {
     ///
     /// # Errors
     /// [`ChangeError`] if the change is invalid. All nodes get the same result.
+    #[doc(hidden)]
     pub fn changed(&self, slot: Slot, change: &Reconfigure) -> Result<Self, ChangeError> {
         let (from, newest) = self.newest();
         if change.base != *from || slot < *from {
@@ -533,6 +550,7 @@ impl Configurations {
     }
 
     /// The newest membership and its first slot, which may not be reached yet.
+    #[doc(hidden)]
     pub fn newest(&self) -> &(Slot, Membership) {
         self.0.memberships.last().expect("a node has at least one membership, by construction")
     }

@@ -8,6 +8,3 @@ pub mod membership;
 pub mod quorums;
 pub(crate) mod role_kind;
 pub mod status;
-
-pub use lease_setting::{LeaseChange, LeaseSetting};
-pub use measurements::{LinkMeasurement, Measurements};

@@ -23,8 +23,6 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-pub use self::survey::ContentHash;
-
 /// The maximum nesting of a command or query. Each struct, enum, `Some`, sequence and map is one
 /// level. Decoders are recursive, so a deeper value could overflow the stack of every node.
 pub const DEPTH_MAX: usize = 256;
@@ -62,6 +60,7 @@ impl Encoding {
     }
 
     /// Whether this is [`Encoding::Compact`].
+    #[doc(hidden)]
     pub const fn is_compact(self) -> bool {
         matches!(self, Self::Compact)
     }

@@ -1,7 +1,7 @@
 //! The replicated replies to commands with an idempotency key, which make these commands run once.
 //!
 //! This is the table of [`FrameworkVersion::V1`](crate::FrameworkVersion::V1). After the switch it
-//! gets no new keys: they are stored compactly, within [`KeyLimits`](crate::KeyLimits).
+//! gets no new keys: they are stored compactly, within [`KeyLimits`](crate::protocol::key_limits::KeyLimits).
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -53,10 +53,6 @@ struct KeyedReply {
 }
 
 impl KeyedReplies {
-    pub(crate) fn is_empty(&self) -> bool {
-        self.replies.is_empty()
-    }
-
     /// The reply to a command that has run before. `None` if the command is new: run it, and store
     /// its reply with [`KeyedReplies::keep`].
     ///

@@ -8,7 +8,7 @@ use twox_hash::XxHash3_64;
 use crate::encoding::Encoding;
 use crate::encoding::layout::{FieldCounts, TypeLayout};
 
-/// The content of [`ClusterEntry::Announce`](crate::ClusterEntry::Announce).
+/// The content of [`ClusterEntry::Announce`](crate::protocol::entry::ClusterEntry::Announce).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Announcement {
@@ -18,7 +18,7 @@ pub struct Announcement {
     pub types: Option<ServiceTypes>,
 }
 
-/// The types of a service in one program: see [`Replica::types`](crate::Replica::types).
+/// The types of a service in one program: see [`Replica::types`](crate::service::replica::Replica::types).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServiceTypes {
     pub(crate) version: u32,

@@ -64,11 +64,11 @@ pub enum Input {
     Timeout,
     /// The newest measurements of the links.
     Measured(Measurements),
-    /// The length of leases according to the replica: [`crate::Replica::lease`].
+    /// The length of leases according to the replica: [`crate::service::replica::Replica::lease`].
     Lease(Duration),
     /// The last [`Effect::StoreLease`] is durable.
     LeaseStored,
-    /// The priority of this node, or [`crate::UpkeepMessage::Priority`] of a peer.
+    /// The priority of this node, or [`crate::protocol::upkeep_message::UpkeepMessage::Priority`] of a peer.
     Priority {
         /// The node.
         node: NodeId,
@@ -80,14 +80,14 @@ pub enum Input {
     /// Whether the log of this node completes no write, so that its acceptor can promise nothing.
     LogStalled(bool),
     /// Whether the replica of this node applies no commands, whatever its log does. A slow log then
-    /// does not excuse [`DiskCondition::Stalled`](crate::DiskCondition::Stalled).
+    /// does not excuse [`DiskCondition::Stalled`](crate::protocol::local::DiskCondition::Stalled).
     ReplicaStuck(bool),
     /// The stored exports after which the disk has the whole log, oldest first. Peers can fetch
     /// them, but unlike [`LocalMessage::SnapshotsStored`] they keep no values in memory.
     Exports(Vec<Manifest>),
     /// The election role has reported [`Effect::Beat`]. Only the proposer needs it.
     Beat,
-    /// From now on, this node [announces](crate::ClusterEntry::Announce) the date in each of its
+    /// From now on, this node [announces](crate::protocol::entry::ClusterEntry::Announce) the date in each of its
     /// leaderships, and repeats a refused announcement. The proposer refuses commands that would
     /// overtake one.
     AnnouncesDates,
@@ -123,7 +123,7 @@ pub enum Effect {
         /// The first slot that the snapshot does not cover. The next `Apply` has this slot.
         next: Slot,
     },
-    /// Send a chunk of a snapshot stored on this node, as [`crate::SnapshotMessage::Chunk`].
+    /// Send a chunk of a snapshot stored on this node, as [`crate::protocol::message::SnapshotMessage::Chunk`].
     ReadChunk {
         /// The receiver.
         to: NodeId,
@@ -205,6 +205,7 @@ pub enum Effect {
 
 impl Effect {
     /// How long work with this interval waits for the next [`Beat`](Self::Beat).
+    #[doc(hidden)]
     pub fn beat_timeout(interval: Duration) -> Duration {
         interval.saturating_add(interval / 5)
     }

@@ -35,7 +35,7 @@ impl Batch {
     }
 }
 
-/// An entry of the log. It takes the place of the commands in a [`Batch`](crate::Batch), so the
+/// An entry of the log. It takes the place of the commands in a [`Batch`](crate::protocol::value::Batch), so the
 /// roles and the log on disk treat it like any other value. A replica that does not support it
 /// stops before its slot.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

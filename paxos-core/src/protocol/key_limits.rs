@@ -69,7 +69,7 @@ impl Default for KeyLimits {
 
 impl KeyLimitsChange {
     /// Whether the values are within [`KeyLimits::LIFETIMES`] and [`KeyLimits::BYTES`].
-    pub fn is_valid(&self) -> bool {
+    pub(crate) fn is_valid(&self) -> bool {
         self.lifetime.is_none_or(|lifetime| KeyLimits::LIFETIMES.contains(&lifetime))
             && self.bytes.is_none_or(|bytes| KeyLimits::BYTES.contains(&bytes))
     }

@@ -38,7 +38,7 @@ pub enum AcceptorMessage {
     Confirm {
         /// The ballot of the leader.
         ballot: Ballot,
-        /// The number of the round, as a [`RoundId`](crate::RoundId).
+        /// The number of the round, as a [`RoundId`](crate::protocol::round_id::RoundId).
         round: u64,
     },
     /// Enough replicas
@@ -66,7 +66,7 @@ pub enum ProposerMessage {
     /// The acceptor has promised no higher ballot. If the message is lost, the next `Confirm`
     /// causes another one.
     Confirmed {
-        /// The ballot of the leader, with the [life tag](crate::Life::mark) of the acceptor.
+        /// The ballot of the leader, with the [life tag](crate::base::life::Life::mark) of the acceptor.
         ballot: Ballot,
         /// The number of the `Confirm` round.
         round: u64,
@@ -78,7 +78,7 @@ pub enum ProposerMessage {
 /// One page of a promise.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Promise {
-    /// The promised ballot, with the [life tag](crate::Life::mark) of the acceptor.
+    /// The promised ballot, with the [life tag](crate::base::life::Life::mark) of the acceptor.
     pub ballot: Ballot,
     /// The first slot that this page reports.
     pub first: Slot,
@@ -108,7 +108,7 @@ pub enum LearnerMessage {
     /// Phase 2b: a vote. It goes only to the learner on the leader's node. If it is lost, the
     /// leader repeats its `Accept`.
     Accepted {
-        /// The accepted ballot, with the [life tag](crate::Life::mark) of the acceptor.
+        /// The accepted ballot, with the [life tag](crate::base::life::Life::mark) of the acceptor.
         ballot: Ballot,
         /// The slot of the value.
         slot: Slot,

@@ -21,6 +21,3 @@ mod trace;
 pub mod upkeep_message;
 pub mod value;
 pub(crate) mod vote_fetch;
-
-pub use log_fetch::LogFetch;
-pub use round_id::RoundId;

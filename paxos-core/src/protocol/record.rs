@@ -277,7 +277,11 @@ mod tests {
 
     #[test]
     fn a_later_vote_does_not_replace_a_chosen_value() {
-        let batch = crate::Batch { stamp: crate::Time(0), by: ballot(2), bytes: vec![7].into() };
+        let batch = crate::protocol::value::Batch {
+            stamp: crate::Time(0),
+            by: ballot(2),
+            bytes: vec![7].into(),
+        };
         let other =
             Record::Accepted { slot: Slot(1), ballot: ballot(2), value: Value::Commands(batch) };
         for log in [[accepted(1, 1), chosen(1, 1)], [chosen(1, 1), accepted(1, 1)]] {

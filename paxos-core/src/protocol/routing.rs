@@ -46,7 +46,7 @@ pub enum Message {
     #[serde(skip)]
     Local(LocalMessage),
     /// To the parts of a node beside its roles. The codec sends it in a
-    /// [`VersionEnvelope`](crate::VersionEnvelope).
+    /// [`VersionEnvelope`](crate::base::version::VersionEnvelope).
     #[serde(skip)]
     Upkeep(Box<UpkeepMessage>),
 }
@@ -118,6 +118,7 @@ pub enum Lane {
 
 impl Message {
     /// The channel that the message uses to another node.
+    #[doc(hidden)]
     pub fn lane(&self) -> Lane {
         match self {
             Message::Election(ElectionMessage::Heartbeat(_)) => Lane::Datagram,

@@ -41,6 +41,7 @@ impl Value {
     }
 
     /// The time stamp of the leader, if the value has one.
+    #[doc(hidden)]
     pub fn stamp(&self) -> Option<Time> {
         match self {
             Value::Commands(batch) => Some(batch.stamp),
@@ -74,7 +75,7 @@ pub struct Batch {
     pub stamp: Time,
     /// The ballot of that leader. A later leader that proposes the batch again does not change it.
     pub by: Ballot,
-    /// An encoded [`crate::service::batch::Commands`] or [`crate::ClusterEntry`].
+    /// An encoded [`crate::service::batch::Commands`] or [`crate::protocol::entry::ClusterEntry`].
     #[serde(with = "payload")]
     pub bytes: Bytes,
 }
@@ -90,6 +91,7 @@ pub enum Proposal {
 
 impl Proposal {
     /// The value for a slot. A batch of commands gets the time stamp and the ballot of the leader.
+    #[doc(hidden)]
     pub fn stamped(self, stamp: Time, by: Ballot) -> Value {
         match self {
             Proposal::Commands(bytes) => Value::Commands(Batch { stamp, by, bytes }),

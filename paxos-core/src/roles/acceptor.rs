@@ -137,6 +137,7 @@ pub enum Unsynced {
 
 impl Acceptor {
     /// Restores the acceptor of node `me` from its log, at the start of the process.
+    #[doc(hidden)]
     pub fn recover(me: NodeId, options: AcceptorOptions, recovered: &Recovered, now: Time) -> Self {
         let lease = GrantedLease::at_start(options.lease, now);
         Acceptor {
@@ -158,6 +159,7 @@ impl Acceptor {
     /// The same acceptor, just recovered at `now`, on a node that has performed an
     /// [`Effect::StoreLease`] in an earlier run.
     #[must_use]
+    #[doc(hidden)]
     pub fn with_stored_lease(mut self, length: Duration, now: Time) -> Self {
         self.lease = GrantedLease::at_start(length, now);
         self
@@ -169,17 +171,20 @@ impl Acceptor {
     }
 
     /// The highest promised ballot; [`Ballot::ZERO`] if there is none.
+    #[doc(hidden)]
     pub fn promised(&self) -> Ballot {
         self.promised
     }
 
     /// The acceptor promises nothing up to this time, because a lease that it granted before its
     /// start may still be valid.
+    #[doc(hidden)]
     pub fn silent_until(&self) -> Time {
         self.lease.silent_until
     }
 
     /// The value accepted in a slot, with its ballot.
+    #[doc(hidden)]
     pub fn accepted(&self, slot: Slot) -> Option<(Ballot, &Value)> {
         self.accepted.get(&slot).map(|(ballot, value)| (*ballot, value))
     }
@@ -254,6 +259,7 @@ impl Acceptor {
 
     /// Lets an acceptor keep only its newest `bytes` of votes in memory. Its driver must perform each
     /// [`VoteFetch`].
+    #[doc(hidden)]
     pub fn limit_votes(&mut self, bytes: usize) {
         self.eviction.set_limit(&mut self.accepted, bytes);
     }

@@ -193,6 +193,7 @@ impl<'a> Context<'a> {
     }
 
     /// A copy that outlives the call.
+    #[doc(hidden)]
     pub fn save(&self) -> SavedContext {
         let Context { slot, index, time, version, session, encoding, date, first_number, .. } =
             *self;

@@ -31,11 +31,6 @@ pub fn check_event_size(event: &Event, limit: usize) -> Result<(), String> {
     }
 }
 
-/// Whether the bytes are the [`marks::failure`] that replaces an oversized reply or event.
-pub fn is_oversized(bytes: &[u8]) -> bool {
-    marks::failure_in(bytes).is_some_and(|why| why.starts_with("its ") && why.contains(EXCEEDS))
-}
-
 fn excess(what: &str, size: usize, limit: usize) -> String {
     format!("its {what} of {size} {EXCEEDS} {limit} bytes")
 }

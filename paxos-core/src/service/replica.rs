@@ -9,14 +9,13 @@ pub(crate) mod keys;
 pub(crate) mod overdue;
 mod persistence;
 mod recent_batches;
-mod snapshot;
+pub(crate) mod snapshot;
 pub(crate) mod streams;
 pub(crate) mod types;
 pub(crate) mod value_hash;
 mod verification;
 
 pub use cursor::LogCursor;
-pub use snapshot::{service_of_snapshot, snapshot_for_new_cluster};
 pub use types::AcceptedEncodings;
 
 use std::any::Any;
@@ -99,9 +98,6 @@ const TIMER_CALLS_MAX: usize = 1024;
 /// While the service has a timer, the leader stamps the log at least this often. A new leader
 /// continues from the last stamp, so this limits the time that a change of leader loses.
 const TICK: Duration = Duration::from_secs(1);
-
-/// A batch that advances the time by more may expire any number of idempotency keys.
-const SMALL_TIME_STEP: Duration = Duration::from_millis(100);
 
 const STATE_FAILED: &str = "the storage of the state has failed";
 
@@ -301,19 +297,6 @@ impl<S: StateMachine> Replica<S> {
 
     fn version_in(&self, slot: Slot) -> u32 {
         self.configurations.at(slot).service_version
-    }
-
-    /// Whether the work for this value in the next slot is only that of its commands. Timers,
-    /// expiries, upgrades and a change of leader can take a time that grows with the state.
-    pub fn runs_only_commands(&self, value: &Value) -> bool {
-        let Value::Commands(batch) = value else { return false };
-        let stamp = self.stamp.max(batch.stamp);
-        let has_keys = !self.keys.is_empty() || !self.keyed_replies.is_empty();
-        batch.by == self.leader
-            && self.version_in(self.next) == self.version_in(self.next.next())
-            && self.next_deadline().is_none_or(|at| self.extension.offsets.stamp(at) > stamp)
-            && (!has_keys || stamp.since(self.stamp) <= SMALL_TIME_STEP)
-            && !matches!(batch.content(), BatchContent::Entry(_))
     }
 
     /// Applies the next slot.

@@ -313,11 +313,6 @@ impl Sessions {
         self.table.len()
     }
 
-    /// Whether no session is open.
-    pub fn is_empty(&self) -> bool {
-        self.table.is_empty()
-    }
-
     fn key_of(&mut self, id: SessionId, identity: &str) -> Result<usize, Rejection> {
         let key = self.find(id).ok_or(Rejection::SessionExpired { session: id })?;
         if *self.owners[self.table[key].owner].identity != *identity {
@@ -529,16 +524,16 @@ mod tests {
         assert_eq!(sessions.len(), 1);
         assert_eq!(sessions.expire(at(15), idle), [first]);
         assert_eq!(sessions.next_deadline(idle), None);
-        assert!(sessions.is_empty());
+        assert_eq!(sessions.len(), 0);
         assert!(sessions.open(at(15), ADA) > second, "ids are never reused");
     }
 
     #[test]
     fn a_rejection_tells_whether_the_command_may_have_run_before() {
         let mut sessions = Sessions::default();
-        assert!(sessions.is_empty());
+        assert_eq!(sessions.len(), 0);
         let id = sessions.open(NOW, ADA);
-        assert!(!sessions.is_empty());
+        assert_ne!(sessions.len(), 0);
         run(&mut sessions, id, 1, b"a");
         run(&mut sessions, id, 2, b"b");
         let mut refused = |sequence, identity, command: &[u8]| {
@@ -549,7 +544,7 @@ mod tests {
         assert!(!refused(2, ADA, b"other"), "another command ran under its sequence number");
         assert!(!refused(2, "client/eve", b"b"));
         sessions.close(id, ADA).unwrap();
-        assert!(sessions.is_empty());
+        assert_eq!(sessions.len(), 0);
         let ended = sessions.admit(NOW, id, ADA, 2, b"b").unwrap_err();
         assert!(ended.may_have_run(), "it ran before its session ended");
         assert!(Rejection::NotACommand.may_have_run(), "an earlier leader may have known it");

@@ -102,7 +102,7 @@ impl SnapshotSchedule {
     }
 
     /// Lets the log determine the slots of regular snapshots, so that replicas can compare them.
-    /// Call it after [`add`](Self::add), with [`Replica::log_bytes`](crate::Replica::log_bytes).
+    /// Call it after [`add`](Self::add), with [`Replica::log_bytes`](crate::service::replica::Replica::log_bytes).
     ///
     /// A snapshot is then due when the log passes a multiple of the interval. The interval is
     /// `every_bytes`, doubled as often as it fits into the newest snapshot. So nodes with different
@@ -129,7 +129,7 @@ impl SnapshotSchedule {
     }
 
     /// Whether [`due`](Self::due) would return values.
-    pub fn is_due(&self) -> bool {
+    pub(crate) fn is_due(&self) -> bool {
         let is_full = !self.is_aligned && self.bytes >= self.every_bytes.max(self.newest_bytes);
         !self.making && (self.wanted || is_full || self.regular > 0)
     }
@@ -180,11 +180,6 @@ impl SnapshotSchedule {
     /// The values of the postponed snapshot, if there is one.
     pub fn retry(&mut self) -> Option<Vec<(Slot, Value)>> {
         self.postponed.take()
-    }
-
-    /// The size of the newest snapshot in bytes; 0 if there is none.
-    pub fn newest_bytes(&self) -> u64 {
-        self.newest_bytes
     }
 
     /// The bytes of values that no stored snapshot contains.

@@ -7,7 +7,7 @@ use crate::base::ids::Time;
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
 /// A number of entries at once, and then one per day. Each entry begins an epoch, and a
-/// [`Lineage`](crate::Lineage) must cover ten years.
+/// [`Lineage`](crate::protocol::lineage::Lineage) must cover ten years.
 #[derive(Clone, Debug)]
 pub(super) struct Allowance {
     burst: u32,

@@ -13,23 +13,23 @@
 //! | settings of operators | [`UpkeepStatus::propose_setting`] | proposal or refusal |
 
 mod allowance;
-mod announcer;
+pub(crate) mod announcer;
 pub(crate) mod condition;
-mod divergence;
+pub(crate) mod divergence;
 mod drop_relay;
-mod lease_tuner;
+pub(crate) mod lease_tuner;
 mod links;
-mod replica_report;
+pub(crate) mod replica_report;
 pub mod routing;
 pub(crate) mod status;
 mod upgrader;
 
 pub use announcer::Announcer;
-pub use divergence::{DivergedPart, Divergence, DivergenceCheck};
+pub use divergence::DivergenceCheck;
 pub use lease_tuner::LeaseTuner;
-pub use replica_report::{AppliedSlots, ReplicaReport, ReplicaSummary};
-pub use routing::{Paths, Readings, UpkeepEffect, UpkeepInput};
-pub use status::{SettingRefusal, UpkeepStatus};
+pub use replica_report::{ReplicaReport, ReplicaSummary};
+pub use routing::{Readings, UpkeepEffect, UpkeepInput};
+pub use status::UpkeepStatus;
 pub use upgrader::Upgrader;
 
 use std::collections::BTreeMap;

@@ -3,11 +3,10 @@
 use std::marker::PhantomData;
 use std::time::Duration;
 
-use paxos_core::service::replica::service_of_snapshot;
-use paxos_core::service::values::encode_request;
+use paxos_core::internal::{Announcer, Batch, Replica, encode_request, service_of_snapshot};
 use paxos_core::{
-    Announcer, Ballot, Batch, Configurations, Context, Encoding, LocalMessage, Membership, NodeId,
-    Proposal, Rejection, Replica, StateMachine, Time, Value,
+    Ballot, Configurations, Context, Encoding, LocalMessage, Membership, NodeId, Proposal,
+    Rejection, StateMachine, Time, Value,
 };
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};

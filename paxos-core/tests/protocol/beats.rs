@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use paxos_core::internal::{ElectionMessage, Heartbeat};
 use paxos_core::{
-    AcceptorMessage, Ballot, Effect, Election, ElectionMessage, ElectionOptions, Heartbeat, Input,
-    LocalMessage, Message, NodeId, ProposerOptions, Role, Time,
+    AcceptorMessage, Ballot, Effect, Election, ElectionOptions, Input, LocalMessage, Message,
+    NodeId, ProposerOptions, Role, Time,
 };
 
 use crate::support::{advance, genesis, leader, receive};

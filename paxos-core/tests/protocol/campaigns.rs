@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use paxos_core::internal::Quorums;
 use paxos_core::{
     Acceptor, AcceptorMessage, Ballot, Configurations, Effect, Input, LocalMessage, Message,
-    NodeId, Proposer, ProposerMessage, ProposerOptions, Quorums, Role, Slot, Time,
+    NodeId, Proposer, ProposerMessage, ProposerOptions, Role, Slot, Time,
 };
 
 use crate::support::voters;

@@ -4,10 +4,8 @@
 
 use std::collections::HashMap;
 
-use paxos_core::encoding::ContentHash;
-use paxos_core::{
-    Configurations, Context, DivergenceCheck, Membership, NodeId, Replica, StateMachine,
-};
+use paxos_core::internal::{ContentHash, DivergenceCheck, Replica};
+use paxos_core::{Configurations, Context, Membership, NodeId, StateMachine};
 use serde::{Deserialize, Serialize};
 
 /// Each instance encodes its entries in another order.

@@ -1,10 +1,10 @@
 //! Tests that an acceptor writes before it sends: promises and votes are only sent by a `Persist`,
 //! after the record that they depend on. At every moment, the log restores the same acceptor.
 
-use paxos_core::roles::acceptor::AcceptorReply;
+use paxos_core::internal::{AcceptorOptions, AcceptorReply, Record, Recovered};
 use paxos_core::{
-    Acceptor, AcceptorMessage, AcceptorOptions, Ballot, Effect, Input, LearnerMessage, Message,
-    NodeId, ProposerMessage, Record, Recovered, Role, Slot, Time, Value,
+    Acceptor, AcceptorMessage, Ballot, Effect, Input, LearnerMessage, Message, NodeId,
+    ProposerMessage, Role, Slot, Time, Value,
 };
 use proptest::collection::vec;
 use proptest::prelude::*;

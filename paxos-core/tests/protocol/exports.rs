@@ -1,9 +1,7 @@
 //! Snapshot transfers between nodes that export their databases on demand.
 
-use paxos_core::{
-    Effect, Envelope, Input, LocalMessage, Manifest, Message, NodeId, Role, Slot, SnapshotMessage,
-    SnapshotSync, SnapshotSyncOptions, Time,
-};
+use paxos_core::internal::{Manifest, SnapshotMessage, SnapshotSync, SnapshotSyncOptions};
+use paxos_core::{Effect, Envelope, Input, LocalMessage, Message, NodeId, Role, Slot, Time};
 
 const EXPORT: Manifest = Manifest { end: Slot(50), bytes: 1000, crc32c: 7 };
 

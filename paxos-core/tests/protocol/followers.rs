@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use paxos_core::roles::election::peers::{MAX_LAG, PeerTable};
+use paxos_core::internal::{DiskCondition, ElectionMessage, Heartbeat, MAX_LAG, PeerTable};
 use paxos_core::{
-    Ballot, Configurations, DiskCondition, Effect, Election, ElectionMessage, ElectionOptions,
-    Heartbeat, Input, LocalMessage, Message, NodeId, Role, Slot, Time,
+    Ballot, Configurations, Effect, Election, ElectionOptions, Input, LocalMessage, Message,
+    NodeId, Role, Slot, Time,
 };
 
 use crate::support::{genesis, receive, voters};

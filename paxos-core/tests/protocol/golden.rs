@@ -12,10 +12,13 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{env, fs};
 
+use paxos_core::internal::{
+    AcceptorOptions, LearnerOptions, Quorums, Recovered, Restored, SnapshotSync,
+    SnapshotSyncOptions, parse_duration,
+};
 use paxos_core::{
-    Acceptor, AcceptorOptions, Configurations, Election, ElectionOptions, ElectionPolicy, Input,
-    Learner, LearnerOptions, MemberRole, Membership, NodeId, Proposer, ProposerOptions, Quorums,
-    Recovered, Restored, Role, SnapshotSync, SnapshotSyncOptions, Status, Time, parse_duration,
+    Acceptor, Configurations, Election, ElectionOptions, ElectionPolicy, Input, Learner,
+    MemberRole, Membership, NodeId, Proposer, ProposerOptions, Role, Status, Time,
 };
 use script::Words;
 use serde::Serialize;

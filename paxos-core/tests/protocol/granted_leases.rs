@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use paxos_core::roles::acceptor::{AcceptorReply, Unsynced};
+use paxos_core::internal::{AcceptorOptions, AcceptorReply, Recovered, RoundId, Unsynced};
 use paxos_core::{
-    Acceptor, AcceptorMessage, AcceptorOptions, Ballot, Effect, Input, Message, NodeId,
-    ProposerMessage, Recovered, Role, RoundId, Slot, Time, Value,
+    Acceptor, AcceptorMessage, Ballot, Effect, Input, Message, NodeId, ProposerMessage, Role, Slot,
+    Time, Value,
 };
 
 const HOLDER: Ballot = Ballot { round: 1, node: NodeId(2), incarnation: 1 };

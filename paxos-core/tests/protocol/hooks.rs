@@ -4,12 +4,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use paxos_core::internal::change_service;
-use paxos_core::service::batch::{Commands, Entry};
+use paxos_core::internal::{
+    Applied, Batch, ClusterEntry, Commands, Entry, Operation, Origin, Outcome, Replica,
+    change_service,
+};
 use paxos_core::{
-    Applied, Ballot, Batch, ClusterEntry, Configurations, Context, FrameworkVersion, LocalMessage,
-    Membership, NodeId, Operation, Origin, Outcome, Position, Rejection, Replica, SessionId,
-    SessionLimits, Slot, StateMachine, Time, Value,
+    Ballot, Configurations, Context, FrameworkVersion, LocalMessage, Membership, NodeId, Position,
+    Rejection, SessionId, SessionLimits, Slot, StateMachine, Time, Value,
 };
 use proptest::prelude::*;
 use serde::{Deserialize, Serialize};

@@ -1,9 +1,7 @@
 //! The slots that a leader has in flight fit into the log queue of an acceptor.
 
-use paxos_core::internal::RoleAssembly;
-use paxos_core::{
-    Effect, HostedRoles, LocalMessage, Message, NodeId, Proposal, Proposer, ProposerOptions,
-};
+use paxos_core::internal::{HostedRoles, RoleAssembly};
+use paxos_core::{Effect, LocalMessage, Message, NodeId, Proposal, Proposer, ProposerOptions};
 
 use crate::support::{advance, campaign, elect, receive, voters};
 

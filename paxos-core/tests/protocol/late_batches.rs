@@ -2,11 +2,13 @@
 
 use std::time::Duration;
 
-use paxos_core::service::batch::{Commands, Entry};
+use paxos_core::internal::{
+    Batch, ClusterEntry, Commands, Entry, KeyLimits, KeyLimitsChange, Operation, Origin, Outcome,
+    Reconfigure, Replica,
+};
 use paxos_core::{
-    Ballot, Batch, ClusterEntry, Configurations, FrameworkVersion, IdempotencyKey, KeyLimits,
-    KeyLimitsChange, Membership, NodeId, Operation, Origin, Outcome, Reconfigure, Rejection,
-    Replica, SessionId, SessionLimits, Time, Value,
+    Ballot, Configurations, FrameworkVersion, IdempotencyKey, Membership, NodeId, Rejection,
+    SessionId, SessionLimits, Time, Value,
 };
 
 use crate::sum::Sum;

@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
-use paxos_core::internal::LoggedSlots;
+use paxos_core::internal::{
+    ElectionMessage, Heartbeat, LearnerOptions, LoggedSlots, Record, Recovered, Restored,
+};
 use paxos_core::{
-    AcceptorMessage, Ballot, Configurations, Effect, ElectionMessage, Heartbeat, Input, Learner,
-    LearnerMessage, LearnerOptions, LocalMessage, Member, MemberRole, Message, NodeId, Record,
-    Recovered, Restored, Role, Slot, Status, Time, Value,
+    AcceptorMessage, Ballot, Configurations, Effect, Input, Learner, LearnerMessage, LocalMessage,
+    Member, MemberRole, Message, NodeId, Role, Slot, Status, Time, Value,
 };
 
 use crate::support::{receive, voters};

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use paxos_core::{LeaseChange, LeaseSetting, LeaseTuner, LinkMeasurement, RoundId, Time};
+use paxos_core::Time;
+use paxos_core::internal::{LeaseChange, LeaseSetting, LeaseTuner, LinkMeasurement, RoundId};
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 

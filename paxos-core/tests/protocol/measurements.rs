@@ -3,11 +3,13 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use paxos_core::internal::{
+    ElectionMessage, Heartbeat, LinkMeasurement, Manifest, Measurements, Quorums, SnapshotMessage,
+    SnapshotSync, SnapshotSyncOptions,
+};
 use paxos_core::{
-    AcceptorMessage, Ballot, Detector, DetectorChoice, Effect, Election, ElectionMessage,
-    ElectionOptions, Heartbeat, Input, Learner, LearnerMessage, LinkMeasurement, LocalMessage,
-    Manifest, Measurements, Message, NodeId, Quorums, Role, Slot, SnapshotMessage, SnapshotSync,
-    SnapshotSyncOptions, Time, Value,
+    AcceptorMessage, Ballot, Detector, DetectorChoice, Effect, Election, ElectionOptions, Input,
+    Learner, LearnerMessage, LocalMessage, Message, NodeId, Role, Slot, Time, Value,
 };
 
 use crate::support::{genesis, receive};

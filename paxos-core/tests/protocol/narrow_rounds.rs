@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use paxos_core::internal::LinkMeasurement;
 use paxos_core::{
-    AcceptorMessage, Configurations, Effect, Input, LinkMeasurement, LocalMessage, Message, NodeId,
-    Proposer, ProposerMessage, ProposerOptions, ReadLevel, Role, Slot, Time,
+    AcceptorMessage, Configurations, Effect, Input, LocalMessage, Message, NodeId, Proposer,
+    ProposerMessage, ProposerOptions, ReadLevel, Role, Slot, Time,
 };
 
 use crate::support::{advance, leader, receive, voters};

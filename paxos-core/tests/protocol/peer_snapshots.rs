@@ -1,8 +1,9 @@
 //! What a learner concludes from the snapshots of its peers.
 
+use paxos_core::internal::{ElectionMessage, Heartbeat, Origin, Reconfigure};
 use paxos_core::{
-    Ballot, Configurations, Effect, ElectionMessage, Heartbeat, Learner, LearnerMessage,
-    LocalMessage, Message, NodeId, Origin, Reconfigure, Slot, Value,
+    Ballot, Configurations, Effect, Learner, LearnerMessage, LocalMessage, Message, NodeId, Slot,
+    Value,
 };
 
 use crate::support::{receive, voters};

@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use paxos_core::internal::{ElectionMessage, Heartbeat};
 use paxos_core::{
-    Ballot, Effect, Election, ElectionMessage, ElectionOptions, Heartbeat, Input, LocalMessage,
-    Message, NodeId, Role, Slot, Time,
+    Ballot, Effect, Election, ElectionOptions, Input, LocalMessage, Message, NodeId, Role, Slot,
+    Time,
 };
 
 use crate::support::{genesis, receive};

@@ -3,8 +3,8 @@
 use crate::repetitions::short_or_full;
 use std::collections::BTreeMap;
 
-use paxos_core::quorums::QuorumsError;
-use paxos_core::{NodeId, Quorums};
+use paxos_core::NodeId;
+use paxos_core::internal::{Quorums, QuorumsError};
 use proptest::collection::vec;
 use proptest::prelude::*;
 

@@ -1,14 +1,14 @@
 //! Random messages, most of them invalid: no role panics, and every role still answers afterwards.
 
-use paxos_core::Resignation;
-use paxos_core::message::AcceptedValue;
-use paxos_core::{
-    Acceptor, AcceptorMessage, Ballot, Configurations, Effect, Election, ElectionMessage,
-    ElectionOptions, Heartbeat, Input, Learner, LearnerMessage, Manifest, Message, NodeId, Promise,
-    Proposal, Proposer, ProposerMessage, ProposerOptions, ReadLevel, Role, Slot, SnapshotMessage,
-    SnapshotSync, SnapshotSyncOptions, Synced, Time, Value,
+use paxos_core::internal::{
+    AcceptedValue, ElectionMessage, Heartbeat, Manifest, Promise, Resignation, SnapshotMessage,
+    SnapshotSync, SnapshotSyncOptions, Synced,
 };
-use paxos_core::{LocalMessage, RoleKind, receivers};
+use paxos_core::{
+    Acceptor, AcceptorMessage, Ballot, Configurations, Effect, Election, ElectionOptions, Input,
+    Learner, LearnerMessage, LocalMessage, Message, NodeId, Proposal, Proposer, ProposerMessage,
+    ProposerOptions, ReadLevel, Role, RoleKind, Slot, Time, Value, receivers,
+};
 use proptest::collection::vec;
 use proptest::prelude::*;
 

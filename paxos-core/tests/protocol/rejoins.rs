@@ -1,10 +1,12 @@
 //! What the memberships, the snapshots and the records of peers keep about the lives of a node.
 
-use paxos_core::membership::ChangeError;
+use paxos_core::internal::{
+    ChangeError, ClusterEntry, ElectionMessage, Heartbeat, Life, Origin, PeerRun, Reconfigure,
+    Record, Recovered, Replica, RunAncestry, Synced,
+};
 use paxos_core::{
-    Ballot, ClusterEntry, Configurations, ElectionMessage, FrameworkVersion, Heartbeat, Learner,
-    LearnerMessage, Life, Message, NodeId, Origin, PeerRun, Proposal, Reconfigure, Record,
-    Recovered, Replica, Role, RunAncestry, Slot, Synced, Time, Value,
+    Ballot, Configurations, FrameworkVersion, Learner, LearnerMessage, Message, NodeId, Proposal,
+    Role, Slot, Time, Value,
 };
 
 use crate::sum::Sum;

@@ -1,9 +1,10 @@
 //! What the core keeps for the data of release 24bdc03.
 
-use paxos_core::migrated::{MigratedBatch, MigratedOperation, StoredPart, command_hash};
-use paxos_core::{
-    Ballot, Batch, ClusterEntry, Replica, SessionId, Slot, StateMachine, Time, Value,
+use paxos_core::internal::{
+    Batch, ClusterEntry, MigratedBatch, MigratedOperation, Replica, command_hash,
 };
+use paxos_core::migrated::StoredPart;
+use paxos_core::{Ballot, SessionId, Slot, StateMachine, Time, Value};
 
 use crate::sum::Sum;
 use crate::support::genesis;

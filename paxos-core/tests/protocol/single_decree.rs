@@ -1,7 +1,7 @@
 //! Paxos for one value, message by message, with acceptors, a proposer and a learner but no driver,
 //! disk or clock. A good introduction to the protocol.
 
-use paxos_core::roles::acceptor::AcceptorReply;
+use paxos_core::internal::AcceptorReply;
 use paxos_core::{
     Acceptor, AcceptorMessage, Ballot, Configurations, Effect, Envelope, Input, Learner,
     LocalMessage, Message, NodeId, Proposal, Proposer, ProposerOptions, Role, Slot, Time, Value,

@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use paxos_core::internal::{DiskCondition, ElectionMessage, Heartbeat, Synced};
 use paxos_core::{
-    Ballot, DiskCondition, Effect, Election, ElectionMessage, ElectionOptions, Heartbeat, Input,
-    LocalMessage, Message, NodeId, Role, Slot, Synced, Time,
+    Ballot, Effect, Election, ElectionOptions, Input, LocalMessage, Message, NodeId, Role, Slot,
+    Time,
 };
 
 use crate::support::{genesis, receive};

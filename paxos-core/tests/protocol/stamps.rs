@@ -2,12 +2,14 @@
 
 use std::time::Duration;
 
-use paxos_core::internal::founding_membership;
+use paxos_core::internal::{
+    Announcer, ClusterEntry, LearnerOptions, Promise, Record, Recovered, Refusal, Replica,
+    Restored, founding_membership,
+};
 use paxos_core::{
-    AcceptorMessage, Announcer, Ballot, ClusterEntry, Configurations, Effect, FrameworkVersion,
-    Input, Learner, LearnerMessage, LearnerOptions, LocalMessage, Message, NodeId, Promise,
-    Proposal, Proposer, ProposerMessage, ProposerOptions, Record, Recovered, Refusal, Replica,
-    Restored, Role, Slot, Time, Value,
+    AcceptorMessage, Ballot, Configurations, Effect, FrameworkVersion, Input, Learner,
+    LearnerMessage, LocalMessage, Message, NodeId, Proposal, Proposer, ProposerMessage,
+    ProposerOptions, Role, Slot, Time, Value,
 };
 
 use crate::sum::Sum;

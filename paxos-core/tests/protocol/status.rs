@@ -1,9 +1,12 @@
 //! Tests of the status that each role reports.
 
+use paxos_core::internal::{
+    ElectionMessage, Heartbeat, Manifest, Promise, SnapshotSync, SnapshotSyncOptions,
+};
 use paxos_core::{
-    Acceptor, AcceptorMessage, Ballot, CampaignOrder, Election, ElectionMessage, ElectionOptions,
-    Heartbeat, Input, LocalMessage, Manifest, Message, NodeId, Promise, Proposal, Proposer,
-    ProposerMessage, ProposerOptions, Role, Slot, SnapshotSync, SnapshotSyncOptions, Status, Time,
+    Acceptor, AcceptorMessage, Ballot, CampaignOrder, Election, ElectionOptions, Input,
+    LocalMessage, Message, NodeId, Proposal, Proposer, ProposerMessage, ProposerOptions, Role,
+    Slot, Status, Time,
 };
 
 use crate::support::genesis;

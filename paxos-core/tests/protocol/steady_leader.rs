@@ -3,14 +3,12 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use paxos_core::internal::DateError;
-use paxos_core::upkeep::{
-    AppliedSlots, Readings, ReplicaSummary, UpkeepEffect, UpkeepInput, UpkeepOptions,
+use paxos_core::internal::{
+    AppliedSlots, Batch, ClusterEntry, DateError, DivergenceCheck, MembershipStatus, Readings,
+    Replica, ReplicaSummary, Upkeep, UpkeepEffect, UpkeepInput, UpkeepMessage, UpkeepOptions,
 };
 use paxos_core::{
-    Ballot, Batch, ClusterEntry, Configurations, DivergenceCheck, Effect, LeaderChange,
-    LocalMessage, MembershipStatus, NodeId, Proposal, Replica, Slot, Time, Upkeep, UpkeepMessage,
-    Value,
+    Ballot, Configurations, Effect, LeaderChange, LocalMessage, NodeId, Proposal, Slot, Time, Value,
 };
 
 use crate::sum::Sum;

@@ -2,8 +2,7 @@
 
 use std::io::Cursor;
 
-use paxos_core::Replica;
-use paxos_core::internal::{read_snapshot, read_state};
+use paxos_core::internal::{Replica, read_snapshot, read_state};
 
 use crate::sum::Sum;
 use crate::support::genesis;

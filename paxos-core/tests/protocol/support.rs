@@ -1,7 +1,8 @@
 //! What the tests of single roles share.
 
+use paxos_core::internal::Promise;
 use paxos_core::{
-    Configurations, Effect, Input, LocalMessage, Membership, Message, NodeId, Promise, Proposer,
+    Configurations, Effect, Input, LocalMessage, Membership, Message, NodeId, Proposer,
     ProposerMessage, ProposerOptions, Role, Slot, Time,
 };
 

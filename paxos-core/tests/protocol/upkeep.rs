@@ -2,17 +2,15 @@
 
 use std::time::Duration;
 
-use paxos_core::internal::founding_membership;
-use paxos_core::internal::is_forming;
-use paxos_core::upkeep::{
-    AppliedSlots, Readings, ReplicaSummary, SettingRefusal, UpkeepEffect, UpkeepInput,
-    UpkeepOptions, UpkeepStatus,
+use paxos_core::internal::{
+    AppliedSlots, Batch, ClusterEntry, DivergedPart, DivergenceCheck, ElectionPhase, LeaseChange,
+    LinkMeasurement, Measurements, MembershipStatus, Quorums, Readings, Refusal, Replica,
+    ReplicaSummary, SettingRefusal, Upkeep, UpkeepEffect, UpkeepInput, UpkeepMessage,
+    UpkeepOptions, UpkeepStatus, founding_membership, is_forming,
 };
 use paxos_core::{
-    Ballot, Batch, ClusterEntry, Configurations, DivergedPart, DivergenceCheck, Effect,
-    ElectionPhase, FrameworkVersion, Input, LeaderChange, LeaseChange, LinkMeasurement,
-    LocalMessage, Measurements, Membership, MembershipStatus, NodeId, Proposal, Quorums, Refusal,
-    Replica, Slot, Time, Upkeep, UpkeepMessage, Value,
+    Ballot, Configurations, Effect, FrameworkVersion, Input, LeaderChange, LocalMessage,
+    Membership, NodeId, Proposal, Slot, Time, Value,
 };
 
 use crate::sum::Sum;

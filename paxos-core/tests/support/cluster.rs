@@ -9,12 +9,14 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
+use paxos_core::internal::{
+    AcceptorOptions, LearnerOptions, Origin, Reconfigure, Record, Recovered, Restored,
+};
 use paxos_core::{
-    Acceptor, AcceptorMessage, AcceptorOptions, Ballot, Configurations, Effect, Election,
-    ElectionOptions, ElectionPolicy, Envelope, Input, Learner, LearnerOptions, LocalMessage,
-    Membership, Message, NodeId, Origin, Persist, Proposal, Proposer, ProposerMessage,
-    ProposerOptions, Random, ReadLevel, Reconfigure, Record, Recovered, Restored, Role, RoleKind,
-    Slot, Status, Time, Value, receivers,
+    Acceptor, AcceptorMessage, Ballot, Configurations, Effect, Election, ElectionOptions,
+    ElectionPolicy, Envelope, Input, Learner, LocalMessage, Membership, Message, NodeId, Persist,
+    Proposal, Proposer, ProposerMessage, ProposerOptions, Random, ReadLevel, Role, RoleKind, Slot,
+    Status, Time, Value, receivers,
 };
 
 /// The maximum number of events in one call. A test that reaches it is in an endless loop.

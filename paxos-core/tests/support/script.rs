@@ -3,12 +3,13 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use paxos_core::Resignation;
-use paxos_core::message::AcceptedValue;
+use paxos_core::internal::{
+    AcceptedValue, Batch, ElectionMessage, Heartbeat, Manifest, Promise, Record, Resignation,
+    Restored, SnapshotMessage,
+};
 use paxos_core::{
-    AcceptorMessage, Ballot, Batch, Configurations, ElectionMessage, Heartbeat, LearnerMessage,
-    LocalMessage, Manifest, Message, NodeId, Promise, Proposal, ProposerMessage, ReadLevel, Record,
-    Restored, Slot, SnapshotMessage, Time, Value,
+    AcceptorMessage, Ballot, Configurations, LearnerMessage, LocalMessage, Message, NodeId,
+    Proposal, ProposerMessage, ReadLevel, Slot, Time, Value,
 };
 
 /// The words of one line, read from left to right.

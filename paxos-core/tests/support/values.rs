@@ -1,8 +1,8 @@
 //! Values for the log. Tests of other crates include this file too.
 
 use bytes::Bytes;
-use paxos_core::service::batch::{Commands, Entry};
-use paxos_core::{Ballot, Batch, NodeId, Operation, Origin, Time, Value};
+use paxos_core::internal::{Batch, Commands, Entry, Operation, Origin};
+use paxos_core::{Ballot, NodeId, Time, Value};
 
 /// A batch with any content.
 pub fn batch(stamp: u64, bytes: impl Into<Bytes>) -> Value {

@@ -27,6 +27,7 @@ pub struct LogConnection {
 
 impl Client {
     /// The nodes that this client knows, with the leader last: it is busy with other clients.
+    #[doc(hidden)]
     pub fn log_sources(&self) -> Vec<NodeId> {
         let mut nodes = self.inner.nodes.callable();
         let leader = self.inner.nodes.leader();
@@ -38,6 +39,7 @@ impl Client {
     ///
     /// # Errors
     /// See [`ClientError`].
+    #[doc(hidden)]
     pub async fn connect_to_log(
         &self,
         node: NodeId,
@@ -49,6 +51,7 @@ impl Client {
 
     /// Sends the progress of a backup to all nodes that answer within 2 s. They keep their log for
     /// 60 s, if they have the space.
+    #[doc(hidden)]
     pub async fn report_backup(&self, progress: BackupProgress) {
         let deadline = Instant::now() + ALL_NODES_TIMEOUT;
         let mut calls = JoinSet::new();

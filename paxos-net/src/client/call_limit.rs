@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use paxos_core::Operation;
+use paxos_core::internal::Operation;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::Client;

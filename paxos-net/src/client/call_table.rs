@@ -12,7 +12,8 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
-use paxos_core::{NodeId, Operation, Slot};
+use paxos_core::internal::Operation;
+use paxos_core::{NodeId, Slot};
 use rustc_hash::FxHashMap;
 use slab::Slab;
 use tokio::runtime::{Handle, Id as RuntimeId};

@@ -11,9 +11,9 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
-use paxos_core::encoding::marks;
+use paxos_core::internal::{Operation, Outcome, marks};
 use paxos_core::service::batch::COMMAND_MAX;
-use paxos_core::{NodeId, Operation, Outcome, SessionId, Slot};
+use paxos_core::{NodeId, SessionId, Slot};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use paxos_core::{LinkMeasurement, Manifest, Membership, NodeId, Outcome, Slot};
+use paxos_core::internal::{LinkMeasurement, Manifest, Outcome};
+use paxos_core::{Membership, NodeId, Slot};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -94,6 +95,7 @@ impl Client {
     ///
     /// # Errors
     /// See [`ClientError`]; [`ClientError::Behind`] if no node knows these slots in time.
+    #[doc(hidden)]
     pub async fn members_at(&self, next: Slot) -> Result<MembersReport, ClientError> {
         let deadline = self.deadline();
         loop {
@@ -111,6 +113,7 @@ impl Client {
     /// The first slot of the newest membership that this client has heard of, and the address of
     /// each member. This sends no request: a node sends the addresses when the client connects, and
     /// after each change. There are none before the first connection.
+    #[doc(hidden)]
     pub fn member_addresses(&self) -> (Slot, BTreeMap<NodeId, String>) {
         self.inner.nodes.received_addresses()
     }
@@ -164,6 +167,7 @@ impl Client {
     ///
     /// # Errors
     /// See [`ClientError`].
+    #[doc(hidden)]
     pub async fn take_snapshot(&self, node: NodeId) -> Result<Slot, ClientError> {
         match self.ask_node(node, Call::TakeSnapshot, self.deadline()).await? {
             Response::TakingSnapshot { end } => Ok(end),
@@ -176,6 +180,7 @@ impl Client {
     ///
     /// # Errors
     /// See [`ClientError`].
+    #[doc(hidden)]
     pub async fn snapshot_chunk(
         &self,
         node: NodeId,
@@ -190,6 +195,7 @@ impl Client {
 
     /// Measures the longest round trip between the first node that answers and this client or a
     /// peer, up to 2 s. `None` if no node answers.
+    #[doc(hidden)]
     pub async fn measure_round_trip(&self) -> Option<Duration> {
         let deadline = self.deadline();
         let mut calls = JoinSet::new();
@@ -259,6 +265,7 @@ impl Client {
     ///
     /// # Errors
     /// See [`ClientError`].
+    #[doc(hidden)]
     pub async fn heartbeats(&self, node: NodeId, first: u64) -> Result<HeartbeatPage, ClientError> {
         let deadline = self.deadline();
         let wire = self.dial(node, deadline).await?;

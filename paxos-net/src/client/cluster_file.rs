@@ -5,7 +5,8 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 
-use paxos_core::{ClusterId, NodeId};
+use paxos_core::NodeId;
+use paxos_core::internal::ClusterId;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
@@ -116,7 +117,7 @@ fn keys_in<T: DeserializeOwned>(text: &str) -> Result<T, String> {
     toml::from_str(text).map_err(|error| {
         let before = text.bytes().take(error.span().map_or(0, |span| span.start));
         let line = before.filter(|byte| *byte == b'\n').count() + 1;
-        format!("line {line}: {}", paxos_core::encoding::marks::printable(error.message()))
+        format!("line {line}: {}", paxos_core::internal::printable(error.message()))
     })
 }
 

@@ -8,7 +8,8 @@ use std::fmt;
 use std::mem;
 use std::time::Duration;
 
-use paxos_core::{ClusterId, NodeId};
+use paxos_core::NodeId;
+use paxos_core::internal::ClusterId;
 use tokio::time::Instant;
 
 use super::discovery::{

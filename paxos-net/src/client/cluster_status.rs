@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
 
-use paxos_core::{Ballot, ElectionPhase, MemberRole, NodeId, RoleKind, Slot};
+use paxos_core::internal::ElectionPhase;
+use paxos_core::{Ballot, MemberRole, NodeId, RoleKind, Slot};
 use serde::Serialize;
 
 use super::error::ClientError;

@@ -6,7 +6,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use paxos_core::{LinkMeasurement, NodeId};
+use paxos_core::NodeId;
+use paxos_core::internal::LinkMeasurement;
 use tokio::time::{Instant, timeout_at};
 
 /// No node lets a command wait longer, so a slower cluster serves none.

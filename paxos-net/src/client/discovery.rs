@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use paxos_core::encoding::marks::printable;
-use paxos_core::{ClusterId, NodeId};
+use paxos_core::NodeId;
+use paxos_core::internal::{ClusterId, printable};
 use quinn::Connection;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout_at};
@@ -97,7 +97,7 @@ pub(super) struct EntryAnswer {
 impl FoundMember {
     /// The nodes of its cluster according to all answers. A member that has answered is at that
     /// address, even if the others still know an older one.
-    pub fn addresses_in(&self, answers: &PeerAnswers) -> BTreeMap<NodeId, String> {
+    pub(crate) fn addresses_in(&self, answers: &PeerAnswers) -> BTreeMap<NodeId, String> {
         let mut reported = BTreeMap::new();
         let mut answered = BTreeMap::new();
         for (address, answer) in answers {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use paxos_core::membership::ChangeError;
+use paxos_core::internal::ChangeError;
 use paxos_core::{NodeId, Rejection, SessionId, Slot};
 use thiserror::Error;
 

@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use paxos_core::{Ballot, ElectionPhase, NodeId};
+use paxos_core::internal::ElectionPhase;
+use paxos_core::{Ballot, NodeId};
 use serde::Serialize;
 
 use crate::wire::protocol::ChangeRecord;

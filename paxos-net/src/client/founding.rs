@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use paxos_core::NodeId;
-use paxos_core::encoding::marks::printable;
+use paxos_core::internal::printable;
 use quinn::{Connection, SendStream, WriteError};
 use thiserror::Error;
 use tokio::time::{Instant, timeout};

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use paxos_core::{LeaseChange, Membership, format_duration};
+use paxos_core::Membership;
+use paxos_core::internal::{LeaseChange, format_duration};
 
 use super::Client;
 use super::error::ClientError;

@@ -68,6 +68,7 @@ impl Client {
     }
 
     /// The node in this process has restarted with this endpoint.
+    #[doc(hidden)]
     pub fn attach(&self, endpoint: &Endpoint) {
         if let Some(local) = &self.inner.nodes.dialer().local {
             local.endpoint.send_replace(Some(Arc::downgrade(&endpoint.shared)));

@@ -7,39 +7,39 @@ pub(crate) mod basis;
 mod call_limit;
 mod call_table;
 mod calls;
-mod client_of;
+pub(crate) mod client_of;
 mod cluster;
 mod cluster_file;
 pub(crate) mod cluster_search;
-mod cluster_status;
+pub(crate) mod cluster_status;
 mod delays;
 pub(crate) mod discovery;
 pub(crate) mod drops;
 pub(crate) mod error;
-mod event_stream;
-mod failover;
+pub(crate) mod event_stream;
+pub(crate) mod failover;
 pub(crate) mod founding;
 pub(crate) mod health;
 mod inquiry;
 mod key_limits;
-mod lease;
-mod local;
+pub(crate) mod lease;
+pub(crate) mod local;
 mod losses;
 mod nodes;
-mod observer;
-mod overview;
+pub(crate) mod observer;
+pub(crate) mod overview;
 pub(crate) mod pace;
-mod peer_access;
+pub(crate) mod peer_access;
 mod pool;
-mod read;
-mod rejoin;
+pub(crate) mod read;
+pub(crate) mod rejoin;
 mod renewal;
 mod sessions;
 mod setting;
 #[cfg(test)]
 mod tests;
 pub(crate) mod typed;
-mod watcher;
+pub(crate) mod watcher;
 mod window;
 mod wire;
 
@@ -51,10 +51,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use paxos_core::encoding::marks;
-use paxos_core::{
-    ClusterId, IdempotencyKey, NodeId, Operation, Outcome, ReadLevel, Rejection, SessionId, Slot,
-};
+use paxos_core::internal::{ClusterId, Operation, Outcome, marks};
+use paxos_core::{IdempotencyKey, NodeId, ReadLevel, Rejection, SessionId, Slot};
 use quinn::TokioRuntime;
 use quinn::crypto::rustls::QuicClientConfig;
 use tokio::sync::Semaphore;
@@ -72,27 +70,14 @@ use crate::wire::protocol::{Call, Refused, Response};
 
 use self::basis::SharedBasis;
 use self::calls::{FailedCall, check_size, reply_of};
+pub use self::error::ClientError;
 use self::inquiry::Sightings;
+pub use self::local::LocalNode;
 use self::nodes::Nodes;
+pub use self::read::{Read, ReadSource};
 use self::sessions::{Session, SessionPermit, SessionPool};
 use self::window::Windows;
 use self::wire::{Dialer, Wire};
-
-pub use self::backup::LogConnection;
-pub use self::client_of::ClientOf;
-pub use self::cluster_status::{ClusterStatus, NodeView, Observation, ObservedChange};
-pub use self::error::ClientError;
-pub use self::event_stream::{EventOf, EventStream, WatchError};
-pub use self::failover::Failover;
-pub use self::health::{ClusterHealth, StopRisk};
-pub use self::lease::LeaseStatus;
-pub use self::local::LocalNode;
-pub use self::observer::ClusterObserver;
-pub use self::overview::Overview;
-pub use self::peer_access::PeerAccess;
-pub use self::read::{Read, ReadSource};
-pub use self::rejoin::RejoinPlan;
-pub use self::watcher::{Watched, Watcher};
 
 /// Time limit for closing sessions, or four round trips if that is longer. Sessions that are not
 /// closed end later, when their space is needed.
@@ -139,12 +124,14 @@ pub struct ClientConfig {
 
 impl ClientConfig {
     /// The default of [`ClientConfig::patience`].
+    #[doc(hidden)]
     pub const PATIENCE: Duration = Duration::from_millis(60);
 
     /// The default of [`ClientConfig::timeout`].
     pub const TIMEOUT: Duration = Duration::from_secs(5);
 
     /// A value for [`Client::with_adaptive_timeout`] that lets a call outlast a change of leader.
+    #[doc(hidden)]
     pub const TIMEOUT_ROUND_TRIPS: u32 = 20;
 
     /// The defaults: 5 s per call, 60 ms of patience, 64 sessions, one connection, binary messages.
@@ -230,6 +217,7 @@ impl Client {
     ///
     /// # Errors
     /// See [`Client::new`].
+    #[doc(hidden)]
     pub fn new_on(config: ClientConfig, network: &Network) -> Result<Self, ClientError> {
         Self::create(config, network, None)
     }
@@ -239,6 +227,7 @@ impl Client {
     ///
     /// # Errors
     /// See [`Client::new`].
+    #[doc(hidden)]
     pub fn new_local(
         config: ClientConfig,
         network: &Network,
@@ -539,6 +528,7 @@ impl Client {
     ///
     /// # Errors
     /// See [`ClientError`].
+    #[doc(hidden)]
     pub async fn read_index(&self) -> Result<Slot, ClientError> {
         let call = Call::ReadIndex { level: ReadLevel::Linearizable };
         match self.ask(&call, self.deadline()).await {
@@ -562,6 +552,7 @@ impl Client {
     }
 
     /// Closes the connections at once. The sessions stay open until they expire.
+    #[doc(hidden)]
     pub fn close_now(&self) {
         self.inner.closed.store(true, Ordering::Relaxed);
         if let Some(local) = &self.inner.nodes.dialer().local {
@@ -572,6 +563,7 @@ impl Client {
     }
 
     /// Closes idle sessions, for at most 500 ms or four round trips. The client remains usable.
+    #[doc(hidden)]
     pub async fn close_sessions(&self) {
         self.close_each(self.take_idle_sessions(), self.close_timeout()).await;
     }

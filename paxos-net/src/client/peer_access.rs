@@ -3,7 +3,8 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use paxos_core::{ClusterId, NodeId};
+use paxos_core::NodeId;
+use paxos_core::internal::ClusterId;
 use tokio::time::{Instant, sleep};
 
 use super::calls::Boxed;

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use paxos_core::{Life, NodeId, Outcome};
+use paxos_core::NodeId;
+use paxos_core::internal::{Life, Outcome};
 use tokio::time::{Instant, timeout_at};
 
 use super::calls::{ask_over, no_answer_in_time};
@@ -31,6 +32,7 @@ impl Client {
     ///
     /// # Errors
     /// See [`ClientError`]. Without a quorum, there is no leader to ask.
+    #[doc(hidden)]
     pub async fn plan_rejoin(&self, node: NodeId) -> Result<RejoinPlan, ClientError> {
         let leader = self.leader().await?;
         let deadline = self.deadline();

@@ -3,7 +3,8 @@
 use std::pin::pin;
 
 use parking_lot::Mutex;
-use paxos_core::{Operation, SessionId};
+use paxos_core::SessionId;
+use paxos_core::internal::Operation;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::Instant;
 

@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use paxos_core::{ClusterId, Message, NodeId, Outcome, SessionId, Synced};
+use paxos_core::internal::{ClusterId, Outcome, Synced};
+use paxos_core::{Message, NodeId, SessionId};
 use tokio::sync::oneshot;
 use tokio::task::{JoinSet, yield_now};
 use tokio::time::Instant;
@@ -15,8 +16,9 @@ use tokio::time::Instant;
 use super::calls::{BOXED_REPEATS, attempt_time};
 use super::wire::Dialer;
 use super::{Client, ClientConfig, ClientError};
+use crate::endpoint::Endpoint;
+use crate::endpoint::bind::EndpointConfig;
 use crate::endpoint::state::service::{Caller, Service};
-use crate::endpoint::{Endpoint, EndpointConfig};
 use crate::pki::authority::Authority;
 use crate::pki::credentials::Credentials;
 use crate::pki::identity::Identity;
@@ -211,7 +213,7 @@ async fn sec15_requests_beyond_the_limit_of_a_connection_are_refused_as_busy() {
 #[test]
 fn a_node_leaves_time_for_another_one_unless_the_round_trips_need_it() {
     let left = Duration::from_secs(10);
-    let command = Call::Operate(paxos_core::Operation::Open);
+    let command = Call::Operate(paxos_core::internal::Operation::Open);
     assert!(attempt_time(&command, left, Duration::ZERO) < left);
     assert_eq!(attempt_time(&command, left, Duration::from_secs(2)), left);
 }

@@ -1,8 +1,7 @@
 //! Calls with the types of a state machine.
 
 use bytes::Bytes;
-use paxos_core::encoding::marks;
-use paxos_core::service::values::{decode_result, encode_request};
+use paxos_core::internal::{decode_result, encode_request, marks};
 use paxos_core::{
     Encoding, EncodingError, IdempotencyKey, ReadLevel, Rejection, SessionId, StateMachine,
 };
@@ -16,6 +15,7 @@ impl Client {
     ///
     /// # Errors
     /// [`ClientError::OtherService`].
+    #[doc(hidden)]
     pub fn check_service<S: StateMachine>(&self) -> Result<(), ClientError> {
         let runs = &self.inner.service;
         if runs.is_empty() || runs == S::NAME {
@@ -53,7 +53,7 @@ impl Client {
     ///
     /// # Errors
     /// See [`Client::execute_once`].
-    pub async fn execute_or_replay_as<S: StateMachine>(
+    pub(crate) async fn execute_or_replay_as<S: StateMachine>(
         &self,
         key: IdempotencyKey,
         command: &S::Command,

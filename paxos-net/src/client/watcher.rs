@@ -4,7 +4,8 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use bytes::Bytes;
-use paxos_core::{Encoding, Event, Page, Position, Slot, TopicFilter};
+use paxos_core::internal::Page;
+use paxos_core::{Encoding, Event, Position, Slot, TopicFilter};
 use serde::de::DeserializeOwned;
 use tokio::time::{Instant, sleep};
 
@@ -153,6 +154,7 @@ impl Watcher {
     ///
     /// # Errors
     /// Those of [`Watcher::next`], [`ClientError::Undecodable`] and [`ClientError::ServiceFault`].
+    #[doc(hidden)]
     pub async fn next_as<E: DeserializeOwned>(&mut self) -> Result<Watched<E>, ClientError> {
         self.next().await?.decode()
     }

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use paxos_core::{ClusterId, FrameworkVersion, LinkMeasurement, NodeId, Outcome, SessionId};
+use paxos_core::internal::{ClusterId, LinkMeasurement, Outcome};
+use paxos_core::{FrameworkVersion, NodeId, SessionId};
 use quinn::{Connection, SendStream};
 use serde::Serialize;
 use tokio::sync::{Notify, Semaphore};

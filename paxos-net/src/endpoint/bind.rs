@@ -7,7 +7,8 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
-use paxos_core::{ClusterId, NodeId, Synced};
+use paxos_core::NodeId;
+use paxos_core::internal::{ClusterId, Synced};
 use quinn::AsyncUdpSocket;
 use quinn_proto::HashedConnectionIdGenerator;
 use ring::hmac;

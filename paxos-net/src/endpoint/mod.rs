@@ -5,7 +5,7 @@
 //! node without a cluster.
 
 mod accept;
-mod bind;
+pub(crate) mod bind;
 pub(crate) mod dial;
 mod driver;
 pub(crate) mod incoming_order;
@@ -24,12 +24,8 @@ use tokio::time::{sleep, timeout};
 use self::dial::link::{AddressSource, Link, Links};
 use self::driver::EndpointRuntime;
 use self::state::Shared;
-use self::state::counts::EndpointReport;
-
-pub use self::bind::{BindError, EndpointConfig, TransportOptions};
-pub use self::dial::link;
 pub use self::state::certificate::EndpointCertificate;
-pub use self::state::{counts, service};
+use self::state::counts::EndpointReport;
 
 /// Time limit for each of the two steps of [`Endpoint::close`].
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(500);

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use paxos_core::membership::MEMBERS_MAX;
-use paxos_core::{ClusterId, NodeId};
+use paxos_core::NodeId;
+use paxos_core::internal::{ClusterId, MEMBERS_MAX};
 use quinn::crypto::rustls::HandshakeData;
 use quinn::{AsyncUdpSocket, Connection, Incoming};
 use tokio::sync::{Notify, Semaphore, mpsc};

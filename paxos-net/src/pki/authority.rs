@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use paxos_core::ClusterId;
+use paxos_core::internal::ClusterId;
 use pem::{EncodeConfig, LineEnding, Pem};
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateRevocationListParams, DnType,
@@ -161,7 +161,11 @@ impl Authority {
     ///
     /// # Errors
     /// [`CertsError::Identity`] if the name is invalid in a certificate.
-    pub fn issue_for(&self, identity: &Identity, life: Duration) -> Result<Leaf, CertsError> {
+    pub(crate) fn issue_for(
+        &self,
+        identity: &Identity,
+        life: Duration,
+    ) -> Result<Leaf, CertsError> {
         self.issue_with_names(identity, life, &[])
     }
 

@@ -12,9 +12,7 @@ use crate::pki::credentials::{self, Serial};
 use crate::pki::git_ignore::{GIT_IGNORE, KEY_PATTERNS, keep_out_of_git};
 use crate::pki::host_name::FURTHER_NAMES_MAX;
 
-pub use crate::pki::leaf::{
-    AUTHORITY_FILE, AUTHORITY_KEY_FILE, CERTIFICATE_FILE, EARLIER_FILE, KEY_FILE, Leaf,
-};
+pub(crate) use crate::pki::leaf::{AUTHORITY_FILE, CERTIFICATE_FILE, EARLIER_FILE, KEY_FILE, Leaf};
 
 /// Why certificates could not be created, saved or loaded.
 #[derive(Debug, Error)]

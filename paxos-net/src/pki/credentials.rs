@@ -237,6 +237,7 @@ impl Credentials {
     ///
     /// # Errors
     /// See [`CredentialsError`]. The paths in the errors have no folder.
+    #[doc(hidden)]
     pub fn of_leaf(leaf: &Leaf) -> Result<Self, CredentialsError> {
         Self::check(leaf, Path::new(""))
     }
@@ -272,12 +273,14 @@ impl Credentials {
     }
 
     /// Whether they were read from files, which can change.
+    #[doc(hidden)]
     pub fn are_stored(&self) -> bool {
         !self.source.as_os_str().is_empty()
     }
 
     /// Reads the files again. Returns the new credentials if they differ and have the same
     /// identity. While files are being replaced, they may not match; then the result is `None`.
+    #[doc(hidden)]
     pub async fn reload(&self) -> Option<Self> {
         let source = self.source.clone();
         let load = move || {
@@ -298,6 +301,7 @@ impl Credentials {
     }
 
     /// The names by which HTTPS clients can call the node with this certificate.
+    #[doc(hidden)]
     pub fn host_names(&self) -> Vec<HostName> {
         HostName::all_in(&self.chain[0])
     }
@@ -310,12 +314,14 @@ impl Credentials {
 
     /// The name of the authority that ends the chain, if it expires before the certificate itself.
     /// A renewal by that authority does not extend the chain.
+    #[doc(hidden)]
     pub fn limiting_authority(&self) -> Option<String> {
         self.expiry()?.1
     }
 
     /// A warning if the certificate or one of its authorities is
     /// [near its end](Validity::warns_from_s).
+    #[doc(hidden)]
     pub fn expiry_warning(&self, now: SystemTime) -> Option<ExpiryWarning> {
         let (validities, mut authorities): (Vec<_>, Vec<_>) = self.path().into_iter().unzip();
         let (position, text) = Validity::most_urgent(&validities, now)?;
@@ -431,10 +437,11 @@ mod tests {
     use std::os::unix::fs::{MetadataExt, PermissionsExt};
     use std::time::Duration;
 
-    use crate::client::PeerAccess;
-    use crate::pki::Variables;
+    use crate::client::peer_access::PeerAccess;
     use crate::pki::authority::Authority;
-    use paxos_core::{ClusterId, NodeId};
+    use crate::pki::variables::Variables;
+    use paxos_core::NodeId;
+    use paxos_core::internal::ClusterId;
 
     const CLUSTER: ClusterId = ClusterId(0xfeed);
 

@@ -3,7 +3,8 @@
 use std::fmt;
 use std::str::FromStr;
 
-use paxos_core::{ClusterId, NodeId};
+use paxos_core::NodeId;
+use paxos_core::internal::ClusterId;
 use thiserror::Error;
 use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::GeneralName;
@@ -103,7 +104,7 @@ impl Identity {
     ///
     /// # Errors
     /// See [`IdentityError`].
-    pub fn of_certificate(der: &[u8]) -> Result<Self, IdentityError> {
+    pub(crate) fn of_certificate(der: &[u8]) -> Result<Self, IdentityError> {
         let (_, certificate) =
             X509Certificate::from_der(der).map_err(|_| IdentityError::NotACertificate)?;
         let names = certificate
@@ -122,7 +123,7 @@ impl Identity {
     }
 
     /// Whether a cluster accepts this identity. A node belongs to only one cluster.
-    pub fn belongs_to(&self, cluster: ClusterId) -> bool {
+    pub(crate) fn belongs_to(&self, cluster: ClusterId) -> bool {
         let is_node = matches!(self.role, IdentityRole::Peer(_));
         self.cluster == cluster || (self.cluster == ANY_CLUSTER && !is_node)
     }

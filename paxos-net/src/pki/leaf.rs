@@ -4,14 +4,14 @@
 pub const CERTIFICATE_FILE: &str = "cert.pem";
 /// The former certificates with the same key, newest first. Only folders with a renewed certificate
 /// have it.
-pub const EARLIER_FILE: &str = "earlier-certs.pem";
+pub(crate) const EARLIER_FILE: &str = "earlier-certs.pem";
 /// The private key in a folder written by [`Leaf::save`].
-pub const KEY_FILE: &str = "key.pem";
+pub(crate) const KEY_FILE: &str = "key.pem";
 /// The authorities that are trusted, and the certificates that are revoked. Every folder has it.
-pub const AUTHORITY_FILE: &str = "ca.pem";
+pub(crate) const AUTHORITY_FILE: &str = "ca.pem";
 /// The private keys of the authorities. Only the creation of certificates needs them: keep them off
 /// the nodes.
-pub const AUTHORITY_KEY_FILE: &str = "ca-key.pem";
+pub(crate) const AUTHORITY_KEY_FILE: &str = "ca-key.pem";
 
 /// A certificate and its private key, with the trusted authorities.
 pub struct Leaf {

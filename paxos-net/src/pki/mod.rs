@@ -9,7 +9,7 @@ pub mod credentials;
 pub(crate) mod git_ignore;
 pub(crate) mod host_name;
 pub mod identity;
-mod leaf;
+pub(crate) mod leaf;
 pub(crate) mod private_file;
 pub(crate) mod revocations;
 #[cfg(feature = "secret")]
@@ -18,9 +18,5 @@ pub(crate) mod secret;
 pub(crate) mod secret_authority;
 pub(crate) mod validity;
 pub(crate) mod variables;
-
-pub use host_name::{HostName, InvalidHostName};
 #[cfg(feature = "secret")]
 pub use secret::ClusterSecret;
-pub use validity::{ExpiryWarning, Validity};
-pub use variables::{VariableError, Variables};

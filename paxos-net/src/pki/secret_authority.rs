@@ -234,7 +234,8 @@ fn params_of(key: &KeyPair) -> CertificateParams {
 mod tests {
     use std::time::SystemTime;
 
-    use paxos_core::{ClusterId, NodeId};
+    use paxos_core::NodeId;
+    use paxos_core::internal::ClusterId;
 
     use rustls_pki_types::UnixTime;
 

@@ -93,6 +93,7 @@ impl VariableError {
 
 impl<'a> Variables<'a> {
     /// The environment of this process.
+    #[doc(hidden)]
     pub const ENVIRONMENT: Variables<'static> = Variables { pairs: None };
 
     /// These names and values, for example from your own configuration.
@@ -166,6 +167,7 @@ impl<'a> Variables<'a> {
     ///
     /// # Errors
     /// For any other value.
+    #[doc(hidden)]
     pub fn flag(self, name: &str) -> Result<Option<bool>, VariableError> {
         let Some(text) = self.text(name) else { return Ok(None) };
         match text.to_ascii_lowercase().as_str() {

@@ -6,7 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use paxos_core::{ClusterId, LinkMeasurement, NodeId};
+use paxos_core::NodeId;
+use paxos_core::internal::{ClusterId, LinkMeasurement};
 use quinn::{Connection, ConnectionError, Endpoint};
 use thiserror::Error;
 use tokio::task::JoinSet;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use paxos_core::ClusterId;
+use paxos_core::internal::ClusterId;
 use rustls::client::danger::HandshakeSignatureValid;
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::server::{ClientHello, NoServerSessionStorage, ResolvesServerCert};

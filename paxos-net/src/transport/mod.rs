@@ -16,6 +16,3 @@ pub(crate) mod round_trips;
 mod system;
 pub mod tls;
 pub(crate) mod token_clock;
-
-pub use congestion::CongestionControl;
-pub use path_probe::required_mtu;

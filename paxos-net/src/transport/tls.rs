@@ -199,7 +199,8 @@ pub(crate) fn allows(protocol: Protocol, role: &IdentityRole) -> bool {
 mod tests {
     use super::*;
     use crate::pki::authority::Authority;
-    use paxos_core::{ClusterId, NodeId};
+    use paxos_core::NodeId;
+    use paxos_core::internal::ClusterId;
 
     fn credentials() -> Credentials {
         let cluster = ClusterId(0xfeed);

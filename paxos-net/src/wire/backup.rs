@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use paxos_core::internal::payload;
 use paxos_core::service::batch::COMMAND_MAX;
-use paxos_core::{Slot, Value, payload};
+use paxos_core::{Slot, Value};
 use serde::ser::SerializeStruct;
 use serde::{Deserialize, Serialize, Serializer};
 

@@ -7,7 +7,8 @@
 //! [`LogPage`]: super::LogPage
 
 use bytes::Bytes;
-use paxos_core::{FrameworkVersion, VersionEnvelope};
+use paxos_core::FrameworkVersion;
+use paxos_core::internal::VersionEnvelope;
 use serde::{Deserialize, Serialize};
 
 use super::backup::LogPageFrame;

@@ -3,7 +3,7 @@
 use std::io;
 
 use bytes::Bytes;
-use paxos_core::payload::decode_sharing;
+use paxos_core::internal::decode_sharing;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use thiserror::Error;
@@ -125,7 +125,7 @@ impl Protocol {
     }
 
     /// The meaning of a protocol name.
-    pub fn of_alpn(name: &[u8]) -> Option<(Protocol, Codec)> {
+    pub(crate) fn of_alpn(name: &[u8]) -> Option<(Protocol, Codec)> {
         let found = ALPNS.iter().find(|(alpn, ..)| alpn.as_bytes() == name);
         found.map(|(_, protocol, codec)| (*protocol, *codec))
     }

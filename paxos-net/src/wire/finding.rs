@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 use std::fmt;
 
 use paxos_core::NodeId;
-use paxos_core::encoding::marks::printable;
+use paxos_core::internal::printable;
 use serde::{Deserialize, Serialize};
 
 /// A problem, and what to do about it.
@@ -161,6 +161,7 @@ impl HealthFinding {
 
     /// Whether the node applies no commands, because a call into its service does not return or a
     /// hook ends each attempt at a slot. A repeat of a call at this node does not help.
+    #[doc(hidden)]
     pub fn is_stuck_service(&self) -> bool {
         matches!(self.symptom, Symptom::Blocked | Symptom::HookFails)
             && self.severity >= Severity::Unready
@@ -189,6 +190,7 @@ impl std::error::Error for HealthFinding {}
 
 impl Symptom {
     /// The symptoms that a node can find alone.
+    #[doc(hidden)]
     pub const OF_NODE: &[Symptom] = &[
         Self::Forked,
         Self::DiskHung,

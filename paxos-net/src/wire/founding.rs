@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use paxos_core::ClusterId;
+use paxos_core::internal::ClusterId;
 use serde::{Deserialize, Serialize};
 
 use crate::wire::peer_list::PeerList;

@@ -9,8 +9,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
-use paxos_core::service::batch::{BATCH_MAX, COMMAND_MAX};
-use paxos_core::service::limits::{RESULT_MAX, TOPIC_MAX};
+use paxos_core::internal::{BATCH_MAX, RESULT_MAX, TOPIC_MAX};
+use paxos_core::service::batch::COMMAND_MAX;
 use quinn::RecvStream;
 use serde::Serialize;
 use thiserror::Error;

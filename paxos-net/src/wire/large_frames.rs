@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use paxos_core::service::limits::RESULT_MAX;
+use paxos_core::internal::RESULT_MAX;
 use tokio::time::Instant;
 
 /// The memory for the large frames to all clients of a node, or to one peer, in bytes.

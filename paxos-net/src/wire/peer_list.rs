@@ -5,8 +5,7 @@ use std::fmt;
 use std::net::SocketAddr;
 use std::str::FromStr;
 
-use paxos_core::internal::comparable_address;
-use paxos_core::membership::MEMBERS_MAX;
+use paxos_core::internal::{MEMBERS_MAX, comparable_address};
 use serde::{Deserialize, Serialize};
 
 use crate::pki::host_name::HostName;
@@ -32,6 +31,7 @@ impl PeerList {
     }
 
     /// The entries, sorted. There is at least one.
+    #[doc(hidden)]
     pub fn addresses(&self) -> &[String] {
         &self.0
     }
@@ -42,6 +42,7 @@ impl PeerList {
     }
 
     /// Whether two texts are spellings of one address.
+    #[doc(hidden)]
     pub fn is_same(one: &str, other: &str) -> bool {
         let comparable = |address: &str| {
             comparable_address(Self::normalise(address).as_deref().unwrap_or(address))
@@ -53,6 +54,7 @@ impl PeerList {
     ///
     /// # Errors
     /// If the text is no `host:port` that others can connect to.
+    #[doc(hidden)]
     pub fn normalise(address: &str) -> Result<String, String> {
         let address = address.trim().to_ascii_lowercase();
         let normal = match (address.parse::<SocketAddr>(), address.rsplit_once(':')) {

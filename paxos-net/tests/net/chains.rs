@@ -3,8 +3,8 @@
 use std::time::{Duration, SystemTime};
 
 use paxos_core::NodeId;
-use paxos_net::https::HttpsCertificate;
-use paxos_net::{Client, ClientConfig, ClientError, Credentials, Endpoint, Identity};
+use paxos_net::internal::{Endpoint, HttpsCertificate, Identity};
+use paxos_net::{Client, ClientConfig, ClientError, Credentials};
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject;
 

@@ -7,11 +7,9 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use paxos_core::{IdempotencyKey, NodeId, ReadLevel, Rejection, SessionId, Slot};
-use paxos_net::client::{Client, ClientError};
-use paxos_net::codec::Codec;
-use paxos_net::endpoint::Endpoint;
-use paxos_net::protocol::{ClientResponse, Refused, Response, Unavailable};
-use paxos_net::service::Caller;
+use paxos_net::internal::{Caller, ClientResponse, Codec, Endpoint, Response, Unavailable};
+use paxos_net::protocol::Refused;
+use paxos_net::{Client, ClientError};
 use tokio::task::JoinSet;
 
 use crate::support::{
@@ -358,7 +356,7 @@ async fn an_answer_above_the_limit_becomes_an_error() {
     let query =
         tokio::spawn(async move { copy.query(encoded(&()), ReadLevel::Linearizable).await });
     let (caller, id) = stub.first_held().await;
-    send_answer(&caller, id, paxos_core::service::limits::RESULT_MAX + 1);
+    send_answer(&caller, id, paxos_core::internal::RESULT_MAX + 1);
     let error = query.await.unwrap().unwrap_err();
     assert!(matches!(error, ClientError::TooLarge { .. }), "{error}");
     assert_eq!(ClientError::from(Refused::Busy), ClientError::Busy);

@@ -4,17 +4,22 @@ use std::collections::BTreeMap;
 use std::fmt::Debug;
 
 use bytes::Bytes;
-use paxos_core::message::{AcceptedValue, Promise};
-use paxos_core::service::batch::{BATCH_MAX, COMMAND_MAX};
-use paxos_core::{
-    AcceptorMessage, AcceptorOptions, Ballot, Batch, ClusterId, ElectionMessage, Heartbeat,
-    LearnerMessage, LearnerOptions, Manifest, Membership, Message, NodeId, Operation, Origin,
-    Outcome, ProposerMessage, ReadLevel, Reconfigure, SessionId, Slot, SnapshotMessage, Synced,
-    Time, Value,
+use paxos_core::internal::{
+    AcceptedValue, AcceptorOptions, BATCH_MAX, Batch, ClusterId, ElectionMessage, Heartbeat,
+    LearnerOptions, Manifest, Operation, Origin, Outcome, Promise, Reconfigure, SnapshotMessage,
+    Synced,
 };
-use paxos_net::codec::Codec;
-use paxos_net::frame::{self, CLIENT_FRAME_MAX, PEER_FRAME_MAX};
-use paxos_net::protocol::*;
+use paxos_core::service::batch::COMMAND_MAX;
+use paxos_core::{
+    AcceptorMessage, Ballot, LearnerMessage, Membership, Message, NodeId, ProposerMessage,
+    ReadLevel, SessionId, Slot, Time, Value,
+};
+use paxos_net::internal::{CLIENT_FRAME_MAX, Codec, PEER_FRAME_MAX, frame};
+use paxos_net::internal::{
+    Call, ClientRequest, ClientResponse, ClientWelcome, Forwarded, Hello, HelloAnswer, PeerRefusal,
+    Relay, Response, Unavailable,
+};
+use paxos_net::protocol::Refused;
 use proptest::prelude::*;
 use serde::Serialize;
 use serde::de::DeserializeOwned;

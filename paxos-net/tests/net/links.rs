@@ -7,13 +7,12 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use paxos_core::message::{ElectionMessage, Heartbeat, LearnerMessage};
-use paxos_core::{AcceptorMessage, Ballot, Manifest, Message, NodeId, Slot, SnapshotMessage, Time};
-use paxos_net::codec::Codec;
-use paxos_net::endpoint::Endpoint;
-use paxos_net::link::Link;
-use paxos_net::network::{Network, Sockets, Udp};
-use paxos_net::protocol::{ClientResponse, PeerRefusal, Refused, Relay, Response};
+use paxos_core::internal::{ElectionMessage, Heartbeat, Manifest, SnapshotMessage};
+use paxos_core::{AcceptorMessage, Ballot, LearnerMessage, Message, NodeId, Slot, Time};
+use paxos_net::internal::{
+    ClientResponse, Codec, Endpoint, Link, Network, PeerRefusal, Relay, Response, Sockets, Udp,
+};
+use paxos_net::protocol::Refused;
 
 use crate::support::{Stub, World, address, bind_again, one_node, until};
 use crate::values::batch;
@@ -65,7 +64,7 @@ async fn every_lane_arrives(codec: Codec) {
         link.send(&accept(slot, 10_000));
         link.send(&accepted(slot));
     }
-    link.send(&accept(51, paxos_core::service::batch::BATCH_MAX));
+    link.send(&accept(51, paxos_core::internal::BATCH_MAX));
     let why = Response::Refused(Refused::Busy);
     let relay = Relay::Responses(vec![ClientResponse { id: 1, leader: None, response: why }]);
     assert!(link.relay(&relay));
@@ -84,7 +83,7 @@ async fn every_lane_arrives(codec: Codec) {
         .filter(|message| matches!(message, Message::Learner(_)))
         .collect();
     assert_eq!(votes, (1..=50).map(accepted).collect::<Vec<_>>(), "a lane keeps its order");
-    assert!(arrived.contains(&(NodeId(1), accept(51, paxos_core::service::batch::BATCH_MAX))));
+    assert!(arrived.contains(&(NodeId(1), accept(51, paxos_core::internal::BATCH_MAX))));
     assert_eq!(two.relays.lock()[0], (NodeId(1), relay));
 
     // Datagrams can be lost, so the heartbeat is repeated, as in production.
@@ -189,7 +188,7 @@ async fn a_link_reconnects_to_a_restarted_peer_before_any_timeout() {
     let credentials = world.config(&two).credentials;
     let second = world.config(&two);
     let mut second =
-        paxos_net::endpoint::EndpointConfig { credentials: credentials.clone(), ..second };
+        paxos_net::internal::EndpointConfig { credentials: credentials.clone(), ..second };
     second.limits.peer_idle = Duration::from_secs(600);
     second.limits.client_idle = Duration::from_secs(600);
     let crashing = isolated::endpoint(second).await;
@@ -223,7 +222,7 @@ mod isolated {
     use std::net::SocketAddr;
     use std::thread::JoinHandle;
 
-    use paxos_net::endpoint::{Endpoint, EndpointConfig};
+    use paxos_net::internal::{Endpoint, EndpointConfig};
     use tokio::sync::oneshot;
 
     pub struct IsolatedEndpoint {

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use paxos_net::network::{Sockets, Udp};
+use paxos_net::internal::{Sockets, Udp};
 use tokio::net::UdpSocket;
 
 use crate::support::one_node;

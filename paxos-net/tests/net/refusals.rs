@@ -1,12 +1,8 @@
 //! Connections that are refused, and the reasons that the other side receives.
 
 use paxos_core::{Message, NodeId, Random};
-use paxos_net::authority::Authority;
-use paxos_net::client::{Client, ClientError};
-use paxos_net::credentials::Credentials;
-use paxos_net::endpoint::{BindError, Endpoint};
-use paxos_net::identity::Identity;
-use paxos_net::protocol::VERSION;
+use paxos_net::internal::{Authority, BindError, Endpoint, Identity, VERSION};
+use paxos_net::{Client, ClientError, Credentials};
 use tokio::net::UdpSocket;
 
 use crate::support::{

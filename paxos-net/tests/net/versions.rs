@@ -2,16 +2,16 @@
 
 use std::sync::Arc;
 
-use paxos_core::encoding::marks;
-use paxos_core::service::limits::{RESULT_MAX, oversized_reply};
-use paxos_core::{
-    Event, FrameworkVersion, NodeId, Outcome, Page, Position, Slot, Synced, VersionEnvelope,
+use paxos_core::internal::{
+    Outcome, Page, RESULT_MAX, Synced, VersionEnvelope, marks, oversized_reply,
 };
-use paxos_net::protocol::{
-    Call, ClientHello, ClientRequest, ClientResponse, ClientWelcome, Hello, HelloAnswer,
-    PeerRefusal, Refused, Relay, Response, VERSION,
+use paxos_core::{Event, FrameworkVersion, NodeId, Position, Slot};
+use paxos_net::ClientError;
+use paxos_net::internal::{
+    AddressSource, Call, ClientHello, ClientRequest, ClientResponse, ClientWelcome, Codec,
+    Endpoint, Hello, HelloAnswer, Identity, PeerRefusal, Protocol, Relay, Response, VERSION,
 };
-use paxos_net::{AddressSource, ClientError, Codec, Endpoint, Identity, Protocol};
+use paxos_net::protocol::Refused;
 use quinn::{Connection, RecvStream, SendStream};
 use serde::Serialize;
 use serde::de::DeserializeOwned;

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::OnceLock;
 
-use paxos_core::{ClusterId, NodeId};
-use paxos_net::authority::KeyKind;
-use paxos_net::certs::CertsError;
-use paxos_net::{Authority, Credentials, Identity};
+use paxos_core::NodeId;
+use paxos_core::internal::ClusterId;
+use paxos_net::Credentials;
+use paxos_net::internal::{Authority, CertsError, Identity, KeyKind};
 
 /// The cluster of all runs.
 pub const CLUSTER: ClusterId = ClusterId(0x5eed);

@@ -15,7 +15,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
 use paxos_core::{NodeId, Random};
-use paxos_net::Sockets;
+use paxos_net::internal::Sockets;
 use quinn::udp::{RecvMeta, Transmit};
 use quinn::{AsyncUdpSocket, UdpPoller};
 use rustc_hash::FxHasher;

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use paxos_actors::NodeStep;
+use paxos_actors::driver::NodeStep;
 use tokio::time::Instant;
 
 /// A trace keeps the texts of this many actions.

@@ -1,6 +1,7 @@
 //! Planted bugs: they show that the search detects errors.
 
-use paxos_core::{Effect, Input, Record, RoleKind};
+use paxos_core::internal::Record;
+use paxos_core::{Effect, Input, RoleKind};
 
 use super::node::Node;
 

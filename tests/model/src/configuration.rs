@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
+use paxos_core::internal::{Origin, Quorums, Reconfigure};
 use paxos_core::{
     AcceptorMessage, Configurations, Envelope, LearnerMessage, Member, MemberRole, Membership,
-    Message, NodeId, Origin, Proposal, ProposerMessage, Quorums, Reconfigure, RoleKind,
-    SessionLimits, Slot, receivers,
+    Message, NodeId, Proposal, ProposerMessage, RoleKind, SessionLimits, Slot, receivers,
 };
 
 use super::change::Change;

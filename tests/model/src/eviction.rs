@@ -5,7 +5,8 @@
 
 use std::collections::BTreeSet;
 
-use paxos_core::{Effect, NodeId, Record, RoleKind, Slot};
+use paxos_core::internal::Record;
+use paxos_core::{Effect, NodeId, RoleKind, Slot};
 use paxos_probes::role_state::edit;
 use serde_json::json;
 

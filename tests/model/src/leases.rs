@@ -7,10 +7,13 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use paxos_core::internal::{
+    AcceptorOptions, ElectionMessage, Origin, Quorums, Reconfigure, Record, Recovered,
+};
 use paxos_core::{
-    Acceptor, AcceptorMessage, AcceptorOptions, Ballot, Configurations, Effect, ElectionMessage,
-    Envelope, Input, LocalMessage, Membership, Message, NodeId, Origin, Proposer, ProposerMessage,
-    ProposerOptions, Quorums, Reconfigure, Record, Recovered, Role, Slot, Time, Value,
+    Acceptor, AcceptorMessage, Ballot, Configurations, Effect, Envelope, Input, LocalMessage,
+    Membership, Message, NodeId, Proposer, ProposerMessage, ProposerOptions, Role, Slot, Time,
+    Value,
 };
 use stateright::{Checker, Model, Property};
 
@@ -177,14 +180,14 @@ impl Sent {
         let trimmed = Slot(0);
         let ballot = Ballot { round: 1, ..Ballot::ZERO };
         let change =
-            paxos_core::message::AcceptedValue { slot: Slot::FIRST, ballot, value: Value::Noop };
+            paxos_core::internal::AcceptedValue { slot: Slot::FIRST, ballot, value: Value::Noop };
         let accepted = if accepted { vec![change] } else { Vec::new() };
         match self {
             Sent::Prepare(ballot, given_up) => {
                 Message::Acceptor(AcceptorMessage::Prepare { ballot, first, given_up })
             }
             Sent::Promise(ballot) => {
-                let page = paxos_core::Promise { ballot, first, next, trimmed, accepted };
+                let page = paxos_core::internal::Promise { ballot, first, next, trimmed, accepted };
                 Message::Proposer(ProposerMessage::Promise(page))
             }
             Sent::Confirm(ballot, round) => {

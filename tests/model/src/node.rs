@@ -4,11 +4,13 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::hash::{Hash, Hasher};
 
-use paxos_core::internal::VoteFetch;
+use paxos_core::internal::{
+    AcceptorOptions, LearnerOptions, Record, Recovered, Restored, SnapshotSync, VoteFetch,
+};
 use paxos_core::{
-    Acceptor, AcceptorOptions, Ballot, Effect, Envelope, Input, Learner, LearnerMessage,
-    LearnerOptions, LocalMessage, Message, NodeId, Persist, Proposer, ProposerOptions, ReadLevel,
-    Record, Recovered, Restored, Role, RoleKind, Slot, SnapshotSync, Time, Value, receivers,
+    Acceptor, Ballot, Effect, Envelope, Input, Learner, LearnerMessage, LocalMessage, Message,
+    NodeId, Persist, Proposer, ProposerOptions, ReadLevel, Role, RoleKind, Slot, Time, Value,
+    receivers,
 };
 
 use super::bug::Bug;

@@ -3,9 +3,10 @@
 
 use std::sync::Arc;
 
+use paxos_core::internal::{Batch, Promise, Record, Refusal};
 use paxos_core::{
-    AcceptorMessage, Batch, Effect, Input, LearnerMessage, Message, NodeId, Persist, Promise,
-    ProposerMessage, Record, Refusal, RoleKind, Slot, Value,
+    AcceptorMessage, Effect, Input, LearnerMessage, Message, NodeId, Persist, ProposerMessage,
+    RoleKind, Slot, Value,
 };
 use serde_json::json;
 

@@ -5,9 +5,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::RwLock;
+use paxos_core::internal::SnapshotMessage;
 use paxos_core::{
     AcceptorMessage, Envelope, Learner, LearnerMessage, Membership, Message, NodeId, Proposer,
-    Role, RoleKind, Slot, SnapshotMessage, receivers,
+    Role, RoleKind, Slot, receivers,
 };
 use rustc_hash::FxHashMap;
 use stateright::{Model, Property};

@@ -13,9 +13,9 @@ use bytes::Bytes;
 use clap::Args;
 use futures_util::FutureExt;
 use hdrhistogram::Histogram;
-use paxos_net::client::{Client, ClientConfig, ClientError};
 use tokio::task::{LocalSet, spawn_local, yield_now};
 use tokio::time::sleep;
+use paxos_net::{Client, ClientConfig, ClientError};
 
 use crate::counter::Cluster;
 use crate::load::{self, Operation, Workload, median};

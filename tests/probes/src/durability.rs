@@ -1,6 +1,7 @@
 //! Every promise and every vote is synced on the disk of its sender before it is sent.
 
-use paxos_core::{LearnerMessage, Message, ProposerMessage, Recovered};
+use paxos_core::internal::Recovered;
+use paxos_core::{LearnerMessage, Message, ProposerMessage};
 
 /// Checks a message against the synced log of its sender.
 ///
@@ -48,7 +49,8 @@ pub fn check(message: &Message, synced: &Recovered) -> Result<(), String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use paxos_core::{Ballot, NodeId, Promise, Record, Slot, Value};
+    use paxos_core::internal::{Promise, Record};
+    use paxos_core::{Ballot, NodeId, Slot, Value};
 
     #[test]
     fn promises_and_votes_ahead_of_the_disk_are_detected() {

@@ -1,10 +1,7 @@
 //! Access to the private state of a role, for planted bugs.
 
-use paxos_core::roles::acceptor::Acceptor;
-use paxos_core::roles::election::Election;
-use paxos_core::roles::learner::Learner;
-use paxos_core::roles::proposer::Proposer;
-use paxos_core::roles::snapshot_sync::SnapshotSync;
+use paxos_core::internal::SnapshotSync;
+use paxos_core::{Acceptor, Election, Learner, Proposer};
 use serde::Deserialize;
 use serde_json::Value;
 

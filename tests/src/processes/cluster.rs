@@ -6,10 +6,10 @@ use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use paxos_actors::ClusterFile;
-use paxos_app::ports::free_addresses;
+use paxos_actors::config::ClusterFile;
+use paxos_app::internal::free_addresses;
 use paxos_core::NodeId;
-use paxos_net::client::ClientConfig;
+use paxos_net::ClientConfig;
 use serde_json::Value;
 use tempfile::TempDir;
 

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use counter::{Answer, CounterCommand, CounterError, CounterService, Query};
 use paxos_core::{ReadLevel, SessionId};
-use paxos_net::client::{Client, ClientConfig, ClientError};
+use paxos_net::{Client, ClientConfig, ClientError};
 use paxos_simulator::checkers::counter_history::{Action, Call, check};
 use tokio::task::JoinSet;
 

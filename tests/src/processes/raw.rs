@@ -3,12 +3,12 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use paxos_core::{ClusterId, FrameworkVersion, NodeId, VersionEnvelope};
-use paxos_net::codec::Codec;
-use paxos_net::frame::{CLIENT_FRAME_MAX, FrameDecoder, append};
-use paxos_net::identity::server_name;
-use paxos_net::internal::decode_response;
-use paxos_net::protocol::{ClientHello, ClientRequest, ClientResponse, ClientWelcome, VERSION};
+use paxos_core::internal::{ClusterId, VersionEnvelope};
+use paxos_core::{FrameworkVersion, NodeId};
+use paxos_net::internal::{
+    CLIENT_FRAME_MAX, ClientHello, ClientRequest, ClientResponse, ClientWelcome, Codec,
+    FrameDecoder, VERSION, append, decode_response, server_name,
+};
 use quinn::crypto::rustls::QuicClientConfig;
 use quinn::{ClientConfig, Connection, ConnectionError, Endpoint, RecvStream, SendStream};
 use rustls_pki_types::pem::PemObject;

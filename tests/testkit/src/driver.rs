@@ -3,11 +3,13 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use paxos_core::service::batch::{Commands, Entry};
+use paxos_core::internal::{
+    Announcer, Batch, ClusterEntry, Commands, Entry, Operation, Origin, Outcome, Reconfigure,
+    Replica,
+};
 use paxos_core::{
-    Announcer, Ballot, Batch, ClusterEntry, Configurations, Event, FrameworkVersion, LocalMessage,
-    Membership, NodeId, Operation, Origin, Outcome, Proposal, Reconfigure, Replica, Slot,
-    StateMachine, Time, Value,
+    Ballot, Configurations, Event, FrameworkVersion, LocalMessage, Membership, NodeId, Proposal,
+    Slot, StateMachine, Time, Value,
 };
 
 use crate::finding::expect;

@@ -1,7 +1,8 @@
 //! Finds a hook of a ready store that returns an error, which no client would see.
 
 use paxos_actors::internal::take_failed_hook;
-use paxos_core::{Replica, StateMachine};
+use paxos_core::StateMachine;
+use paxos_core::internal::Replica;
 
 use crate::finding::{Finding, FindingKind};
 use crate::json::{json_of_state, shown};

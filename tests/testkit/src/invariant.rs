@@ -2,7 +2,8 @@
 
 use std::panic::Location;
 
-use paxos_core::{Replica, StateMachine};
+use paxos_core::StateMachine;
+use paxos_core::internal::Replica;
 
 use crate::finding::{Finding, FindingKind};
 use crate::json::{json_of_state, shown};

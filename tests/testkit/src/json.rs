@@ -1,8 +1,8 @@
 //! Shows the values of a service in reports.
 
-use paxos_actors::Database;
-use paxos_core::encoding::marks::printable;
-use paxos_core::{Replica, StateMachine};
+use paxos_actors::internal::Database;
+use paxos_core::StateMachine;
+use paxos_core::internal::{Replica, printable};
 use serde::Serialize;
 use serde_json::Value;
 

@@ -54,6 +54,7 @@ pub use cluster::{ClusterCheck, ClusterFault, OutsideWorld, cluster};
 pub use driver::Driver;
 pub use finding::{Finding, FindingKind};
 pub use local::Local;
+#[doc(no_inline)]
 pub use paxos_core::Random;
 pub use recording::{compatible, try_compatible};
 pub use values::DENIED;

@@ -4,10 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use paxos_core::{
-    Encoding, IdempotencyKey, Operation, Outcome, Rejection, SessionId, StateMachine, Time,
-    TopicFilter,
-};
+use paxos_core::internal::{Operation, Outcome};
+use paxos_core::{Encoding, IdempotencyKey, Rejection, SessionId, StateMachine, Time, TopicFilter};
 use serde::de::DeserializeOwned;
 
 use crate::driver::Driver;

@@ -5,9 +5,9 @@ use std::io;
 use std::path::Path;
 
 use bytes::Bytes;
-use paxos_actors::LoggedCommand;
-use paxos_core::service::batch::Commands;
-use paxos_core::{Outcome, Replica, StateMachine, Value, payload};
+use paxos_actors::internal::LoggedCommand;
+use paxos_core::internal::{Commands, Outcome, Replica, payload};
+use paxos_core::{StateMachine, Value};
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 

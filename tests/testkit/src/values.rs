@@ -3,11 +3,12 @@
 use std::fmt::Display;
 
 use bytes::Bytes;
-use paxos_core::encoding::{ContentHash, marks};
+use paxos_core::internal::{
+    ContentHash, RESULT_MAX, Replica, check_event_size, decode_request, decode_result,
+    encode_request, marks,
+};
 use paxos_core::service::batch::COMMAND_MAX;
-use paxos_core::service::limits::{RESULT_MAX, check_event_size};
-use paxos_core::service::values::{decode_request, decode_result, encode_request};
-use paxos_core::{Event, Replica, StateMachine};
+use paxos_core::{Event, StateMachine};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 

@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use paxos_app::ports::free_addresses;
+use paxos_app::internal::free_addresses;
 use paxos_tests::processes::cluster::{copy, path_text};
 use paxos_tests::processes::output::run_app;
 use paxos_tests::processes::process::counter_command;

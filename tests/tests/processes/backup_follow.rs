@@ -36,7 +36,7 @@ pub fn verify(folder: &Path) -> (CommandOutput, Value) {
 
 /// Waits until the backup has all acknowledged commands, and returns their last slot.
 fn await_current(cluster: &Cluster) -> u64 {
-    let end = paxos_app::options::with_client(cluster.client_config(), async |client| {
+    let end = paxos_app::internal::with_client(cluster.client_config(), async |client| {
         Ok(client.read_index().await?)
     });
     let slot = end.unwrap().0 - 1;
@@ -63,7 +63,7 @@ pub fn commands(cluster: &Cluster, options: &[&str]) -> Vec<Value> {
 #[test]
 fn random_slots_are_restored_despite_crashes_of_the_backup_and_the_leader() {
     let mut cluster = Cluster::with_http("counter", &["init"]);
-    cluster.set_segment_bytes(paxos_actors::log::LogOptions::default().segment_bytes);
+    cluster.set_segment_bytes(paxos_actors::internal::LogOptions::default().segment_bytes);
     cluster.start_all();
     let options = ["--base-every", "1s"];
     let mut follower = follow(&cluster, &options);
@@ -121,7 +121,7 @@ fn the_log_leads_to_the_next_base_across_a_rejoin_and_a_removal() {
     cluster.kill(1);
     let node = cluster.node_folder(1);
     fs::remove_dir_all(node.join("data")).unwrap();
-    fs::write(node.join(paxos_actors::NodeSettings::FILE), "rejoin = true").unwrap();
+    fs::write(node.join(paxos_actors::config::NodeSettings::FILE), "rejoin = true").unwrap();
     cluster.start(1);
     until("the rejoin is complete", || cluster.run(&["status", "--check"]).ok());
     cluster.run_as_admin(&["members", "remove", "2", "--force"]).assert_ok();
@@ -212,7 +212,7 @@ fn a_missing_cut_or_damaged_file_is_named() {
 fn a_gap_shows_in_the_metrics_until_it_expires() {
     let mut cluster = Cluster::with_http("counter", &["init"]);
     for node in 1..=3 {
-        let settings = cluster.node_folder(node).join(paxos_actors::NodeSettings::FILE);
+        let settings = cluster.node_folder(node).join(paxos_actors::config::NodeSettings::FILE);
         fs::write(settings, "catch_up_bytes = 500\n").unwrap();
     }
     cluster.start_all();
@@ -224,7 +224,7 @@ fn a_gap_shows_in_the_metrics_until_it_expires() {
         until("the node has trimmed its log", || {
             hits = cluster.incr("hits", 1);
             cluster.run_as_admin(&["snapshot", "now"]).assert_ok();
-            let read = paxos_app::options::with_client(admin.clone(), async |client| {
+            let read = paxos_app::internal::with_client(admin.clone(), async |client| {
                 let connection = client.connect_to_log(node, 1, TIMEOUT).await?;
                 Ok(connection.read(Slot(before + 10), TIMEOUT).await?)
             });

@@ -5,9 +5,10 @@ use std::fs;
 use std::path::Path;
 
 use counter::{Answer, CounterService, Query};
-use paxos_actors::ClusterFile;
-use paxos_actors::log::Snapshots;
-use paxos_core::{Replica, StateMachine};
+use paxos_actors::config::ClusterFile;
+use paxos_actors::internal::Snapshots;
+use paxos_core::StateMachine;
+use paxos_core::internal::Replica;
 use paxos_tests::processes::cluster::path_text;
 use paxos_tests::processes::{Cluster, Load, run};
 use paxos_tests::short_or_full;

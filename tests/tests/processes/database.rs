@@ -6,9 +6,10 @@ use std::path::PathBuf;
 use std::sync::atomic::Ordering;
 
 use disk_kv::{Store, StoreConfig};
-use paxos_actors::{
-    DatabaseError, DiskStateMachine, Failure, Node, NodeHandle, NodeId, NodeSettings, OnDisk,
-};
+use paxos_actors::config::NodeSettings;
+use paxos_actors::database::DatabaseError;
+use paxos_actors::node::Failure;
+use paxos_actors::{DiskStateMachine, Node, NodeHandle, NodeId, OnDisk};
 use paxos_test_stores::disk_counters::{
     DatabaseFaults, DiskCounters, FIRST_NUMBER, NO_MARK, TIMER,
 };

@@ -3,7 +3,7 @@
 use std::fs;
 
 use chat::{ChatCommand, ChatService, Line};
-use paxos_actors::log::{self, Directory};
+use paxos_actors::internal::{Directory, format};
 use paxos_actors::{NodeConfig, NodeId};
 use paxos_core::FrameworkVersion;
 use paxos_net::Client;
@@ -61,8 +61,7 @@ fn chat_of_version_2() -> Cluster {
         identity.genesis.service_version = 2;
         let data = config.folder.join("data");
         fs::remove_dir_all(&data).unwrap();
-        log::format(&mut Directory::create(data).unwrap(), &identity, FrameworkVersion::LATEST)
-            .unwrap();
+        format(&mut Directory::create(data).unwrap(), &identity, FrameworkVersion::LATEST).unwrap();
     }
     fs::write(cluster.node_folder(1).join("settings.toml"), "hold_upgrade = true").unwrap();
     cluster.start_all();

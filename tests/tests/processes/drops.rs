@@ -5,10 +5,10 @@ use std::fs;
 use std::path::Path;
 
 use counter::{CounterCommand, CounterService};
-use paxos_app::options::with_client;
+use paxos_app::internal::with_client;
 use paxos_core::{IdempotencyKey, Position, Slot, TopicFilter};
-use paxos_net::FailedCommand;
-use paxos_net::client::{ClientError, Watched};
+use paxos_net::internal::FailedCommand;
+use paxos_net::{ClientError, Watched};
 use paxos_tests::processes::cluster::path_text;
 use paxos_tests::processes::failing::{CORRECTED, FAILING, HOLDS};
 use paxos_tests::processes::wait::TIMEOUT;

@@ -5,10 +5,11 @@ use std::net::UdpSocket;
 
 use bytes::Bytes;
 use counter::{CounterCommand, CounterService};
-use paxos_core::{Operation, Rejection, SessionId};
-use paxos_net::Limits;
-use paxos_net::client::{Client, ClientConfig};
-use paxos_net::protocol::{Call, ClientRequest, Refused, Response};
+use paxos_core::internal::Operation;
+use paxos_core::{Rejection, SessionId};
+use paxos_net::internal::{Call, ClientRequest, Limits, Response};
+use paxos_net::protocol::Refused;
+use paxos_net::{Client, ClientConfig};
 use paxos_tests::processes::raw::{RawClient, RawConnection};
 use paxos_tests::processes::{Cluster, Load};
 

@@ -5,7 +5,7 @@ use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::time::Instant;
 
-use paxos_app::signals::is_ignored;
+use paxos_app::internal::is_ignored;
 use paxos_tests::processes::locks::{LOCK, LONG_TIMEOUT, await_waiter, lock_command};
 use paxos_tests::processes::output::run_command;
 use paxos_tests::processes::process::app_command;

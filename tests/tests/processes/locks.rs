@@ -7,7 +7,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use lock::{AcquireError, AcquireOptions, LockClient, LockServiceError, Loss, SessionTimes, Wait};
-use paxos_net::client::Client;
+use paxos_net::Client;
 use paxos_tests::processes::binary::{app, example};
 use paxos_tests::processes::cluster::path_text;
 use paxos_tests::processes::locks::{

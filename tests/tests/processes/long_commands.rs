@@ -3,7 +3,8 @@
 use std::fs;
 use std::time::{Duration, Instant};
 
-use paxos_net::client::{Client, ClusterObserver};
+use paxos_net::Client;
+use paxos_net::internal::ClusterObserver;
 use paxos_tests::processes::binary::program;
 use paxos_tests::processes::cluster::path_text;
 use paxos_tests::processes::process::app_command;

@@ -4,7 +4,7 @@ use std::fs;
 use std::io::{self, Write};
 use std::net::TcpStream;
 
-use paxos_app::ports::free_addresses;
+use paxos_app::internal::free_addresses;
 use paxos_test_stores::bare_store::numbers;
 use paxos_tests::processes::cluster::path_text;
 use paxos_tests::processes::output::{run_app, run_command};

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use paxos_actors::ClusterFile;
+use paxos_actors::config::ClusterFile;
 use paxos_core::NodeId;
 use paxos_tests::processes::binary::app;
 use paxos_tests::processes::cluster::path_text;

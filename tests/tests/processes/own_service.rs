@@ -1,6 +1,6 @@
 //! What an operator sees if a user's service has a fault, and the way back.
 
-use paxos_app::ports::free_addresses;
+use paxos_app::internal::free_addresses;
 use paxos_tests::processes::cluster::path_text;
 use paxos_tests::processes::output::run_app;
 use paxos_tests::processes::{Cluster, Process, until};

@@ -5,7 +5,7 @@ use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
 
-use paxos_app::ports::free_addresses;
+use paxos_app::internal::free_addresses;
 use paxos_tests::processes::output::run_command;
 use paxos_tests::processes::process::app_command;
 use paxos_tests::processes::{CommandOutput, Process, until};
@@ -130,7 +130,7 @@ impl PeerHosts {
 
     /// The id in the cluster file that a host has generated.
     pub fn cluster_id(&self, host: usize) -> String {
-        let file = paxos_actors::ClusterFile::load(&self.folder(host).join("cluster.toml"));
+        let file = paxos_actors::config::ClusterFile::load(&self.folder(host).join("cluster.toml"));
         file.unwrap().cluster.to_string()
     }
 }

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::process::Command;
 
-use paxos_app::ports::free_addresses;
+use paxos_app::internal::free_addresses;
 use paxos_tests::processes::cluster::path_text;
 use paxos_tests::processes::output::{CommandOutput, run, run_command};
 use paxos_tests::processes::process::{app_command, counter_command};

@@ -7,7 +7,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::Command;
 
-use paxos_net::{Authority, Identity};
+use paxos_net::internal::{Authority, Identity};
 use paxos_tests::processes::cluster::{copy, path_text};
 use paxos_tests::processes::process::counter_command;
 use paxos_tests::processes::{Cluster, Process, until};
@@ -196,7 +196,7 @@ fn proc10_two_processes_cannot_run_as_the_same_node() {
     cluster.await_caught_up();
 
     // Two processes with the same folder: the second one does not start.
-    let free = paxos_app::ports::free_addresses(1).unwrap().remove(0);
+    let free = paxos_app::internal::free_addresses(1).unwrap().remove(0);
     assert_refused(
         &cluster,
         3,

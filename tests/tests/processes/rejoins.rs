@@ -9,8 +9,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::sync_channel;
 use std::thread;
 
-use paxos_actors::NodeSettings;
-use paxos_app::ports::free_addresses;
+use paxos_actors::config::NodeSettings;
+use paxos_app::internal::free_addresses;
 use paxos_tests::processes::cluster::{copy, path_text};
 use paxos_tests::processes::output::run_app;
 use paxos_tests::processes::process::counter_command;

@@ -4,7 +4,7 @@ use std::fs;
 
 use paxos_core::Rejection;
 use paxos_core::service::batch::COMMAND_MAX;
-use paxos_net::client::{Client, ClientError};
+use paxos_net::{Client, ClientError};
 use paxos_tests::processes::cluster::path_text;
 use paxos_tests::processes::process::counter_command;
 use paxos_tests::processes::proxy::Proxy;

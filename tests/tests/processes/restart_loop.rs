@@ -5,10 +5,11 @@ use std::path::Path;
 use std::time::Duration;
 
 use paxos_actors::client::{ClientConfig, ClientError};
-use paxos_actors::{
-    CLUSTER_FILE, ClientOf, Context, Failure, InitOptions, Node, NodeId, StartError, StateMachine,
-};
-use paxos_app::ports::free_addresses;
+use paxos_actors::config::StartError;
+use paxos_actors::node::Failure;
+use paxos_actors::node::bootstrap::{CLUSTER_FILE, InitOptions};
+use paxos_actors::{ClientOf, Context, Node, NodeId, StateMachine};
+use paxos_app::internal::free_addresses;
 use paxos_tests::processes::wait::TIMEOUT;
 use serde::{Deserialize, Serialize};
 
@@ -55,7 +56,7 @@ impl StateMachine for EvenSum {
 async fn a_loop_of_the_program_restarts_embedded_nodes_until_they_drop_a_command() {
     let home = tempfile::tempdir().unwrap();
     let options = InitOptions::new(home.path(), free_addresses(3).unwrap());
-    paxos_actors::init::<EvenSum>(&options).unwrap();
+    paxos_actors::node::bootstrap::init::<EvenSum>(&options).unwrap();
     let file = home.path().join(CLUSTER_FILE);
     let mut config = ClientConfig::load(&file, home.path().join("client")).unwrap();
     config.timeout = TIMEOUT;

@@ -9,7 +9,7 @@ use std::process::Command;
 use std::thread;
 use std::time::SystemTime;
 
-use paxos_app::ports::free_addresses;
+use paxos_app::internal::free_addresses;
 use paxos_sqlite::rusqlite::Connection;
 use paxos_tests::processes::binary::app;
 use paxos_tests::processes::output::run_command;

@@ -1,6 +1,6 @@
 //! Cluster files open as they are.
 
-use paxos_actors::ClusterFile;
+use paxos_actors::config::ClusterFile;
 use paxos_core::{ElectionPolicy, NodeId};
 use paxos_net::{Client, ClientConfig};
 use paxos_tests::processes::Cluster;
@@ -36,7 +36,7 @@ fn a_client_reads_the_same_as_a_node() {
         std::fs::write(&path, text.replace("codec = \"binary\"", "codec = \"json\"")).unwrap();
         let (file, read) =
             (ClusterFile::load(&path).unwrap(), ClientConfig::load(&path, &identity).unwrap());
-        assert_eq!((read.cluster, read.codec), (file.cluster, paxos_net::Codec::Json));
+        assert_eq!((read.cluster, read.codec), (file.cluster, paxos_net::internal::Codec::Json));
         assert_eq!((read.nodes, read.service), (file.nodes, file.service));
     }
     for (text, reason) in [

@@ -3,8 +3,9 @@
 use std::fs;
 
 use lock::{LockCommand, LockServiceError, LockServiceV2, LockSession};
-use paxos_actors::log::Snapshots;
-use paxos_core::{Life, Replica, SessionId, StateMachine};
+use paxos_actors::internal::Snapshots;
+use paxos_core::internal::{Life, Replica};
+use paxos_core::{SessionId, StateMachine};
 use paxos_net::Client;
 use paxos_tests::processes::binary::APPS;
 use paxos_tests::processes::cluster::copy;

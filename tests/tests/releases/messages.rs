@@ -2,11 +2,11 @@
 
 use std::fs;
 
-use paxos_core::{ClusterEntry, Message, UpkeepMessage, VersionEnvelope};
-use paxos_net::Codec;
-use paxos_net::protocol::{
-    Call, ClientHello, ClientRequest, ClientResponse, ClientWelcome, Hello, HelloAnswer, Relay,
-    Response,
+use paxos_core::Message;
+use paxos_core::internal::{ClusterEntry, UpkeepMessage, VersionEnvelope};
+use paxos_net::internal::{
+    Call, ClientHello, ClientRequest, ClientResponse, ClientWelcome, Codec, Hello, HelloAnswer,
+    Relay, Response,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;

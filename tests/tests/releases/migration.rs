@@ -6,12 +6,15 @@ use std::fs;
 use chat::{ChatError, ChatService};
 use counter::{CounterError, CounterService};
 use lock::{LockCommand, LockServiceError, LockServiceV2, LockSession, SessionTimes, Token};
-use paxos_actors::log::Snapshots;
-use paxos_actors::{Migration, MigrationError, NodeConfig};
-use paxos_core::migrated::{MigratedBatch, MigratedOperation, StoredPart};
+use paxos_actors::NodeConfig;
+use paxos_actors::internal::Snapshots;
+use paxos_actors::node::{Migration, MigrationError};
+use paxos_core::internal::{
+    Batch, ClusterEntry, MigratedBatch, MigratedOperation, Record, Recovered, Replica,
+};
+use paxos_core::migrated::StoredPart;
 use paxos_core::{
-    Ballot, Batch, ClusterEntry, Configurations, Context, Membership, NodeId, Record, Recovered,
-    Replica, SessionId, Slot, StateMachine, Time, Value,
+    Ballot, Configurations, Context, Membership, NodeId, SessionId, Slot, StateMachine, Time, Value,
 };
 use serde::{Deserialize, Serialize};
 

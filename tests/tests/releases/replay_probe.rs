@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use paxos_core::service::replica::LogCursor;
-use paxos_core::{Context, Encoding, Outcome, Replica, StateMachine, Value};
+use paxos_core::internal::{LogCursor, Outcome, Replica};
+use paxos_core::{Context, Encoding, StateMachine, Value};
 use serde::{Deserialize, Serialize};
 
 /// A service that stores what each of its calls has seen.

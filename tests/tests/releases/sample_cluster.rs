@@ -5,10 +5,11 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::LazyLock;
 
-use paxos_actors::ClusterFile;
-use paxos_app::ports::free_addresses;
+use paxos_actors::config::ClusterFile;
+use paxos_app::internal::free_addresses;
 use paxos_core::FrameworkVersion;
-use paxos_net::{Authority, ClientConfig, Credentials};
+use paxos_net::internal::Authority;
+use paxos_net::{ClientConfig, Credentials};
 use paxos_tests::processes::binary::program;
 use paxos_tests::processes::cluster::path_text;
 use paxos_tests::processes::failing::program_with;

@@ -3,9 +3,9 @@
 use std::fs;
 
 use paxos_actors::NodeConfig;
-use paxos_actors::log::{self, Directory, Snapshots};
-use paxos_core::FrameworkVersion;
-use paxos_core::{Configurations, Membership, NodeId, Replica, Slot, VersionEnvelope};
+use paxos_actors::internal::{Directory, Snapshots, format};
+use paxos_core::internal::{Replica, VersionEnvelope};
+use paxos_core::{Configurations, FrameworkVersion, Membership, NodeId, Slot};
 use paxos_tests::processes::binary::APPS;
 use paxos_tests::processes::until;
 use serde_json::Value;
@@ -37,8 +37,7 @@ fn status_and_doctor_show_versions_and_a_refused_node() {
     identity.genesis.alpha += 1;
     let data = config.folder.join("data");
     fs::remove_dir_all(&data).unwrap();
-    log::format(&mut Directory::create(data).unwrap(), &identity, FrameworkVersion::LATEST)
-        .unwrap();
+    format(&mut Directory::create(data).unwrap(), &identity, FrameworkVersion::LATEST).unwrap();
     cluster.restart();
 
     let line = format!("node 1: {VERSIONS}");

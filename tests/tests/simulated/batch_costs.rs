@@ -4,8 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use paxos_actors::NodeStep;
-use paxos_core::{NodeId, Record};
+use paxos_actors::driver::NodeStep;
+use paxos_core::NodeId;
+use paxos_core::internal::Record;
 use paxos_net::Client;
 use paxos_virtual::{
     Cluster, CounterKind, LinkProfile, PaddedAdd, PaddedSum, Printed, Setup, Trace, in_virtual_time,

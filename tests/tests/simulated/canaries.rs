@@ -7,12 +7,11 @@ use std::ptr::fn_addr_eq;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use paxos_actors::internal::Applier;
-use paxos_actors::log::{Disk, DiskError, MemoryDisk};
-use paxos_core::{
-    Applied, Effect, EventBuffer, Input, NodeId, Page, Recovered, Replica, Role, RoleKind, Slot,
-    SnapshotSchedule, Time, Undecodable, Value,
+use paxos_actors::internal::{Applier, Disk, DiskError, MemoryDisk};
+use paxos_core::internal::{
+    Applied, EventBuffer, Page, Recovered, Replica, SnapshotSchedule, Undecodable,
 };
+use paxos_core::{Effect, Input, NodeId, Role, RoleKind, Slot, Time, Value};
 use paxos_simulator::canaries::{Canary, Detection, Property, UnalignedSchedule, all};
 use paxos_simulator::simulation::{
     AnyRole, Comparison, NoPlantedBug, Plan, PlantedBug, Service, Services, WatchQuery, run,

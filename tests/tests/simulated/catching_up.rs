@@ -4,8 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use paxos_actors::{NodeStep, OnDisk};
-use paxos_core::{Membership, Message, NodeId, Slot, SnapshotMessage};
+use paxos_actors::OnDisk;
+use paxos_actors::driver::NodeStep;
+use paxos_core::internal::SnapshotMessage;
+use paxos_core::{Membership, Message, NodeId, Slot};
 use paxos_machines::{ClusterSpec, NoCheckers, VirtualCluster, node_address};
 use paxos_test_stores::Command;
 use paxos_test_stores::disk_counters::DiskCounters;

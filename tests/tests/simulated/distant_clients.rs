@@ -2,11 +2,10 @@
 
 use std::time::Duration;
 
-use paxos_core::{
-    IdempotencyKey, KeyLimitsChange, NodeId, Position, ReadLevel, SessionId, TopicFilter,
-};
-use paxos_net::client::{ClientError, ClusterObserver, Watched};
-use paxos_net::{Client, ClientConfig};
+use paxos_core::internal::KeyLimitsChange;
+use paxos_core::{IdempotencyKey, NodeId, Position, ReadLevel, SessionId, TopicFilter};
+use paxos_net::internal::ClusterObserver;
+use paxos_net::{Client, ClientConfig, ClientError, Watched};
 use paxos_virtual::{
     Cluster, CounterKind, LinkProfile, PaddedAdd, PaddedSum, Printed, Setup, Trace, address_of,
     address_of_client, in_virtual_time,

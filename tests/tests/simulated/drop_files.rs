@@ -2,8 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use paxos_actors::internal::StoredGate;
-use paxos_actors::log::{Disk, MemoryDisk, OpenError};
+use paxos_actors::internal::{Disk, MemoryDisk, OpenError, StoredGate};
 use paxos_core::internal::{CommandPlace, GateOptions};
 use paxos_core::{NodeId, Random, Slot};
 use proptest::prelude::*;

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use paxos_actors::NodeStep;
+use paxos_actors::driver::NodeStep;
 use paxos_core::{AcceptorMessage, Membership, Message, NodeId, Value};
 use paxos_machines::{ClusterSpec, FaultKind, VirtualCluster, node_address};
 use paxos_net::Client;

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use paxos_actors::log::Snapshots;
-use paxos_core::{MemberRole, Membership, NodeId, ReadLevel, Replica};
+use paxos_actors::internal::Snapshots;
+use paxos_core::internal::Replica;
+use paxos_core::{MemberRole, Membership, NodeId, ReadLevel};
 use paxos_machines::{
     ClusterSpec, LinkProfile, NoCheckers, Printed, Trace, VirtualCluster, in_virtual_time,
     node_address,

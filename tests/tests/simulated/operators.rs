@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
-use paxos_core::{MemberRole, Membership, NodeId, Quorums, Random};
+use paxos_core::internal::Quorums;
+use paxos_core::{MemberRole, Membership, NodeId, Random};
 use paxos_net::ClientError;
 use paxos_net::protocol::Refused;
 use paxos_simulator::simulation::Sum;

@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use paxos_net::Client;
-use paxos_net::client::ClientError;
+use paxos_net::{Client, ClientError};
 use paxos_virtual::{Cluster, PaddedAdd, PaddedSum, address_of, address_of_client};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};

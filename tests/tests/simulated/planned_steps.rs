@@ -6,8 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use paxos_actors::NodeStep;
-use paxos_core::{ElectionMessage, Message, Random};
+use paxos_actors::driver::NodeStep;
+use paxos_core::internal::ElectionMessage;
+use paxos_core::{Message, Random};
 use paxos_simulator::simulation::{Counts, Plan, Sum, run_with};
 use paxos_tests::short_or_full;
 use paxos_virtual::{Cluster, Printed, Trace, in_virtual_time};

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use paxos_actors::NodeStep;
+use paxos_actors::driver::NodeStep;
 use paxos_core::{LocalMessage, Message, ReadLevel};
 use paxos_simulator::simulation::Sum;
 use paxos_virtual::{Cluster, LinkProfile, Printed, Trace, in_virtual_time};

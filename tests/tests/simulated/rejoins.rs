@@ -1,6 +1,7 @@
 //! Lost disks and rejoins, in the model check and in the simulator.
 
-use paxos_core::{NodeId, Quorums};
+use paxos_core::NodeId;
+use paxos_core::internal::Quorums;
 use paxos_model::{RejoinBug, RejoinSearch};
 use paxos_simulator::simulation::{Counts, Plan, run_with};
 

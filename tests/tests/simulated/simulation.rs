@@ -7,8 +7,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use paxos_actors::log::{Disk, MemoryDisk};
-use paxos_core::{FrameworkVersion, MemberRole, NodeId, Quorums, ReadLevel};
+use paxos_actors::internal::{Disk, MemoryDisk};
+use paxos_core::internal::Quorums;
+use paxos_core::{FrameworkVersion, MemberRole, NodeId, ReadLevel};
 use paxos_simulator::checkers::locks::LockCounts;
 use paxos_simulator::simulation::cluster::Cluster;
 use paxos_simulator::simulation::{

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use paxos_actors::NodeStep;
+use paxos_actors::driver::NodeStep;
 use paxos_core::{AcceptorMessage, Ballot, ElectionPolicy, Message, NodeId};
 use paxos_net::ClientConfig;
 use paxos_simulator::simulation::Sum;

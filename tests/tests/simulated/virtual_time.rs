@@ -7,9 +7,8 @@ use std::process::Command;
 use std::time::Duration;
 
 use paxos_core::{NodeId, Position, ReadLevel, TopicFilter};
-use paxos_net::client::Watched;
 use paxos_net::protocol::Refused;
-use paxos_net::{Client, ClientError};
+use paxos_net::{Client, ClientError, Watched};
 use paxos_simulator::simulation::Sum;
 use paxos_tests::processes::Machine;
 use paxos_tests::short_or_full;

@@ -4,11 +4,8 @@ use std::os::unix::fs::symlink;
 
 use counter::CounterService;
 use paxos_actors::OnDisk;
-use paxos_core::internal::change_service;
-use paxos_core::service::batch::{Commands, Entry, Operation};
-use paxos_core::{
-    Ballot, Configurations, Membership, NodeId, Origin, Proposal, Replica, Slot, Time,
-};
+use paxos_core::internal::{Commands, Entry, Operation, Origin, Replica, change_service};
+use paxos_core::{Ballot, Configurations, Membership, NodeId, Proposal, Slot, Time};
 use paxos_kv::KvStore;
 use paxos_test_stores::ready_counters::ReadyCounters;
 use paxos_tests::processes::Cluster;

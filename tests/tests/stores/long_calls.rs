@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use paxos_actors::client::TopicFilter;
 use paxos_actors::{Access, AccessContext, Context, DiskStateMachine, Node, NodeId, OnDisk};
-use paxos_app::ports::free_addresses;
+use paxos_app::internal::free_addresses;
 use paxos_sqlite::{
     QueryContext, ServiceRefusal, SqlConfig, SqlReader, SqlService, SqlStore, SqlTransaction,
 };

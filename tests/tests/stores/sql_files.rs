@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use paxos_actors::DiskStateMachine;
-use paxos_actors::log::{Directory, Snapshots};
+use paxos_actors::internal::{Directory, Snapshots};
 use paxos_sqlite::SqlStore;
 use paxos_sqlite::rusqlite::Connection;
 use paxos_tests::processes::Cluster;
@@ -104,7 +104,7 @@ fn a_file_moves_in_and_out_with_each_acknowledged_command() {
     fs::copy(folder.path().join(format!("snapshot-{:020}.snap", end.0)), file).unwrap();
     run_app("sql", verify).assert_error(74, &["cannot be imported"]);
     let new = home.path().join("new");
-    let address = paxos_app::ports::free_addresses(1).unwrap().remove(0);
+    let address = paxos_app::internal::free_addresses(1).unwrap().remove(0);
     run_app("sql", ["restore", path_text(&backup), "--nodes", &address, "--dir", path_text(&new)])
         .assert_error(74, &["cannot be imported"]);
     assert!(!new.exists());

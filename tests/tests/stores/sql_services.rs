@@ -242,7 +242,7 @@ impl SqlService for Restores {
 async fn a_cluster_that_is_founded_on_waiting_hosts_calls_on_restore_once() {
     type Service = OnDisk<SqlStore<Restores>>;
     let home = tempfile::tempdir().unwrap();
-    let address = paxos_app::ports::free_addresses(1).unwrap().remove(0);
+    let address = paxos_app::internal::free_addresses(1).unwrap().remove(0);
     let secret =
         "7c1f0e9ab35d48c6a2f4e81b90d7653c4be8a1f27d0c9356e4b1a8f03c7d92e5".parse().unwrap();
     let config = PeerConfig::new(address.parse().unwrap(), secret, home.path());

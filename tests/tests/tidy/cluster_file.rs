@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use paxos_actors::ClusterFile;
+use paxos_actors::config::ClusterFile;
 
 use crate::markdown::{self, code_spans};
 use crate::repository::read;

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use paxos_core::NodeId;
-use paxos_net::Codec;
+use paxos_net::internal::Codec;
 use tokio::time::Instant;
 
 use crate::cluster::Cluster;

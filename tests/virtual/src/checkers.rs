@@ -3,11 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use paxos_actors::NodeStep;
-use paxos_actors::clock::Clock;
+use paxos_actors::driver::NodeStep;
+use paxos_actors::internal::Clock;
+use paxos_core::internal::{LinkMeasurement, Record, Recovered};
 use paxos_core::{
-    AcceptorMessage, Ballot, Configurations, Envelope, LinkMeasurement, LocalMessage, Membership,
-    Message, NodeId, ProposerMessage, Record, Recovered, Slot, Time,
+    AcceptorMessage, Ballot, Configurations, Envelope, LocalMessage, Membership, Message, NodeId,
+    ProposerMessage, Slot, Time,
 };
 use paxos_machines::Monitor;
 use paxos_simulator::checkers::agreement::Agreement;

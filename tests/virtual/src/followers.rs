@@ -7,8 +7,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use paxos_core::{Position, Slot, TopicFilter};
 use paxos_machines::Trace;
-use paxos_net::Client;
-use paxos_net::client::{ClientError, Watched, Watcher};
+use paxos_net::{Client, ClientError, Watched, Watcher};
 use paxos_simulator::checkers::counter_history::{Action, Call};
 use tokio::task::JoinSet;
 

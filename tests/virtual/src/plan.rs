@@ -5,12 +5,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use paxos_actors::NodeSettings;
-use paxos_core::{
-    ElectionOptions, ElectionPolicy, Member, MemberRole, Membership, NodeId, Quorums, Random,
-};
+use paxos_actors::config::NodeSettings;
+use paxos_core::internal::Quorums;
+use paxos_core::{ElectionOptions, ElectionPolicy, Member, MemberRole, Membership, NodeId, Random};
 use paxos_machines::{ClusterSpec, Conditions, FAULT_KINDS, FaultKind, FaultPlan, node_address};
-use paxos_net::{ClientConfig, Codec};
+use paxos_net::ClientConfig;
+use paxos_net::internal::Codec;
 use paxos_simulator::simulation::{DRIFT_PPM, Sum, quorums, separate_random};
 
 use crate::geography::Geography;

@@ -1,7 +1,8 @@
 //! The services that a cluster can run. Both are counters, so the same checkers apply.
 
 use bytes::Bytes;
-use paxos_core::{Configurations, Context, Replica, Slot, StateMachine, Value};
+use paxos_core::internal::Replica;
+use paxos_core::{Configurations, Context, Slot, StateMachine, Value};
 use paxos_simulator::simulation::Sum;
 use serde::{Deserialize, Serialize};
 

@@ -7,9 +7,10 @@ use chat::{ChatCommand, ChatError, ChatService};
 use clap::Args;
 use paxos_actors::client::ReadLevel;
 use paxos_app::exit::{Exit, Fault};
-use paxos_app::options::{Common, ReadOption, print_read};
+use paxos_app::internal::print_read;
+use paxos_app::options::{Common, ReadOption};
 use paxos_app::output::Output;
-use paxos_net::client::Read;
+use paxos_net::Read;
 use serde::Serialize;
 use utoipa::ToSchema;
 

@@ -6,10 +6,10 @@ use chat::client::rooms;
 use chat::machine::RoomSummary;
 use clap::Args;
 use paxos_app::exit::Exit;
-use paxos_app::options::{Common, ReadOption, print_read};
+use paxos_app::internal::{print_read, rfc3339};
+use paxos_app::options::{Common, ReadOption};
 use paxos_app::output::Output;
-use paxos_app::timestamp::rfc3339;
-use paxos_net::client::Read;
+use paxos_net::Read;
 use serde::Serialize;
 use utoipa::ToSchema;
 
@@ -94,7 +94,7 @@ mod tests {
             "größen  #22  from #1  1970-01-01T00:00:00.000Z"
         );
         assert_eq!(text(&lines), expected);
-        let json = paxos_app::output::json(&BTreeMap::from([("rooms", lines)])).unwrap();
+        let json = paxos_app::internal::json(&BTreeMap::from([("rooms", lines)])).unwrap();
         let start = r#"{"v":1,"rooms":[{"room":"tea","first":1,"last":9,"said_at":"1970-"#;
         assert!(json.starts_with(start), "{json}");
     }

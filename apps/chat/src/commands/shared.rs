@@ -6,12 +6,11 @@ use std::fmt;
 
 use chat::ChatMessage;
 use chat::machine::check_name;
-use paxos_app::escape::is_unsafe;
 use paxos_app::exit::{Exit, Fault};
+use paxos_app::internal;
+use paxos_app::internal::{is_unsafe, rfc3339, time_of_day};
 use paxos_app::output::Output;
-use paxos_app::stderr;
-use paxos_app::timestamp::{rfc3339, time_of_day};
-use paxos_net::client::{Read, ReadSource};
+use paxos_net::{Read, ReadSource};
 use serde::Serialize;
 use utoipa::ToSchema;
 
@@ -87,7 +86,7 @@ pub fn print_caught_up(output: &Output, room: &str, newest: Read<u64>) -> std::i
 
 /// Reports a loss of input on stderr, also with `--quiet`.
 pub fn warn(text: String) {
-    stderr::warn_and_wait(&escaped(&text));
+    internal::warn_and_wait(&escaped(&text));
 }
 
 /// The error for a room without messages.
@@ -152,7 +151,7 @@ mod tests {
         let said_at = rfc3339(message.said_at);
         let spoken = JsonMessage { room: "tea", seq: 12, said_at, author: "ada", text: "hi" };
         assert_eq!(
-            paxos_app::output::json(&spoken).unwrap(),
+            paxos_app::internal::json(&spoken).unwrap(),
             concat!(
                 r#"{"v":1,"room":"tea","seq":12,"said_at":"2024-11-28T14:02:11.042Z","#,
                 r#""author":"ada","text":"hi"}"#

@@ -6,14 +6,11 @@ use chat::follower::{Follower, FollowerEvent, Start};
 use chat::room::Span;
 use clap::Args;
 use paxos_actors::client::ReadLevel;
-use paxos_app::app::block_on;
 use paxos_app::exit::{Exit, Fault};
+use paxos_app::internal::{block_on, while_read, with_outage_reports};
 use paxos_app::options::{Common, ReadOption};
-use paxos_app::outage::with_outage_reports;
 use paxos_app::output::Output;
-use paxos_app::signals::while_read;
-use paxos_net::client::ReadSource;
-use paxos_net::{Client, ClientConfig};
+use paxos_net::{Client, ClientConfig, ReadSource};
 use tokio::time::{Instant, timeout_at};
 
 use crate::commands::shared::{missing_room, parse_room, print, print_caught_up, print_deleted};

@@ -7,10 +7,10 @@ use chat::room::{Digest, PAGE_MESSAGES_MAX, Span};
 use clap::Args;
 use paxos_actors::client::ReadLevel;
 use paxos_app::exit::{Exit, Fault};
+use paxos_app::internal::time_of_day;
 use paxos_app::options::{Common, ReadOption};
 use paxos_app::output::Output;
-use paxos_app::timestamp::time_of_day;
-use paxos_net::client::Client;
+use paxos_net::Client;
 use serde::Serialize;
 
 use crate::commands::shared::{escaped, missing_room, parse_room};
@@ -202,7 +202,7 @@ mod tests {
         assert_eq!(lines[2], "  node 2: nothing");
         let gone = Difference { seq: 4, have: Default::default() };
         assert!(compared(Some(gone)).text().contains("before #5"));
-        let json = paxos_app::output::json(&compared(None)).unwrap();
+        let json = paxos_app::internal::json(&compared(None)).unwrap();
         let whole = r#"{"v":1,"room":"tea","from":5,"upto":88210,"compared":[1,2,3],"nodes":3}"#;
         assert_eq!(json, whole);
     }

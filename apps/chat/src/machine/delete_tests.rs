@@ -3,8 +3,7 @@
 use std::collections::BTreeMap;
 
 use paxos_actors::service::SessionId;
-use paxos_core::base::random::Random;
-use paxos_core::{Slot, Time};
+use paxos_core::{Random, Slot, Time};
 use paxos_testkit::Local;
 
 use paxos_core::FrameworkVersion;

@@ -1,6 +1,6 @@
 //! Private rooms.
 
-use paxos_core::encoding::ContentHash;
+use paxos_core::internal::ContentHash;
 use paxos_testkit::{DENIED, Local};
 
 use super::*;

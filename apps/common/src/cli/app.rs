@@ -1,7 +1,6 @@
 //! The entry point of every app: parses the command line, runs the command, sets the exit code.
 
 use std::backtrace::Backtrace;
-use std::env;
 use std::ffi::{OsStr, OsString};
 use std::future::Future;
 use std::panic;
@@ -9,7 +8,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Arg, ArgMatches, Command, CommandFactory, Parser};
-use paxos_net::pki::Variables;
+use paxos_net::Variables;
 use tokio::time::{sleep, timeout};
 
 use crate::cli::escape::escape_error;
@@ -26,15 +25,8 @@ const HELP_COMMANDS: [&str; 2] = ["completions", "man-pages"];
 /// The interval between two checks of [`poll`].
 const POLL_INTERVAL: Duration = Duration::from_millis(25);
 
-/// Parses the command line and runs the command. An error is printed to stderr, prefixed with the
-/// app's name, and [`Exit::of`] maps it to the exit code.
-pub fn run<C: Parser + CommandFactory, E: Into<ExitCode>>(
-    run: impl FnOnce(C) -> anyhow::Result<E>,
-) -> ExitCode {
-    run_with(env::args_os().collect(), run)
-}
-
-/// Like [`run`], with these words as the command line. The first one is the name of the program.
+/// Parses these words as the command line, and runs the command. An error is printed to stderr,
+/// prefixed with the name of the app, and [`Exit::of`] maps it to the exit code.
 pub fn run_with<C: Parser + CommandFactory, E: Into<ExitCode>>(
     words: Vec<OsString>,
     run: impl FnOnce(C) -> anyhow::Result<E>,

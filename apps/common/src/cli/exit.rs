@@ -4,14 +4,12 @@ use std::io;
 use std::process::ExitCode;
 use std::sync::Arc;
 
-use paxos_actors::ClusterFileError;
-use paxos_actors::node::AdminError;
-use paxos_actors::{Failure, InitError, StartError};
-use paxos_core::membership::MembershipError;
-use paxos_net::certs::CertsError;
-use paxos_net::client::{ClientError, WatchError};
-use paxos_net::credentials::CredentialsError;
-use paxos_net::pki::VariableError;
+use paxos_actors::config::{ClusterFileError, StartError};
+use paxos_actors::node::bootstrap::InitError;
+use paxos_actors::node::{AdminError, Failure};
+use paxos_core::internal::MembershipError;
+use paxos_net::internal::CertsError;
+use paxos_net::{ClientError, CredentialsError, VariableError, WatchError};
 use thiserror::Error;
 
 /// How a process ends.
@@ -70,7 +68,7 @@ impl Exit {
     }
 
     /// The variant with this code. An unknown code is an internal error.
-    pub fn of_code(code: u8) -> Exit {
+    pub(crate) fn of_code(code: u8) -> Exit {
         let known = EXITS.iter().find(|(exit, _)| exit.code() == code);
         known.map_or(Exit::Internal, |(exit, _)| *exit)
     }
@@ -166,7 +164,8 @@ mod tests {
     use super::*;
     use anyhow::Context;
     use paxos_core::{Rejection, SessionId};
-    use paxos_net::protocol::{Refused, Unavailable};
+    use paxos_net::internal::Unavailable;
+    use paxos_net::protocol::Refused;
 
     fn exit_of(error: ClientError) -> Exit {
         Exit::of(&anyhow::Error::from(error).context("while trying"))
@@ -215,7 +214,7 @@ mod tests {
 
     #[test]
     fn file_errors_and_faults_map_to_exit_codes() {
-        let wrong = paxos_actors::ClusterFile::parse("nonsense", "cluster.toml");
+        let wrong = paxos_actors::config::ClusterFile::parse("nonsense", "cluster.toml");
         let error = anyhow::Error::from(wrong.unwrap_err());
         assert_eq!(Exit::of(&error), Exit::Configuration);
         assert!(error.to_string().starts_with("cluster.toml:1: "), "{error}");

@@ -9,15 +9,16 @@ use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
 use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args, Command, FromArgMatches};
-use paxos_actors::bootstrap::DATA;
-use paxos_actors::http::WithSource;
-use paxos_actors::{ClusterFile, NodeBuilder, NodeConfig, StartError};
-use paxos_core::{NodeId, ReadLevel, Slot, StateMachine, parse_duration};
-use paxos_net::client::{Client, ClientConfig, ClientError, ClientOf, ReadSource};
-use paxos_net::credentials::Credentials;
+use paxos_actors::config::{ClusterFile, StartError};
+use paxos_actors::internal::{DATA, WithSource};
+use paxos_actors::{NodeBuilder, NodeConfig};
+use paxos_core::internal::parse_duration;
+use paxos_core::{NodeId, ReadLevel, Slot, StateMachine};
 use paxos_net::internal::ClusterSearch;
-use paxos_net::pki::VariableError;
 use paxos_net::protocol::Refused;
+use paxos_net::{
+    Client, ClientConfig, ClientError, ClientOf, Credentials, ReadSource, VariableError,
+};
 use serde::Serialize;
 
 use crate::cli::app::block_on;
@@ -27,7 +28,7 @@ use crate::cli::output::Output;
 use crate::cli::{peers, variables};
 
 #[doc(hidden)]
-pub use paxos_actors::CLUSTER_FILE;
+pub use paxos_actors::node::bootstrap::CLUSTER_FILE;
 
 /// The name of this module in the log and in `RUST_LOG`.
 const LOG_TARGET: &str = "paxos_app::options";

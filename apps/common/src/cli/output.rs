@@ -5,8 +5,8 @@ use std::io::{self, Write};
 use std::thread;
 
 use clap::{ArgAction, Args, ValueEnum};
-use paxos_actors::http::Versioned;
-use paxos_net::pki::{VariableError, Variables};
+use paxos_actors::internal::Versioned;
+use paxos_net::{VariableError, Variables};
 use serde::Serialize;
 
 use crate::cli::escape::{escape_json, escape_text};
@@ -68,7 +68,7 @@ impl Output {
     }
 
     /// Writes one result to stdout: `text`, or `body` as a JSON object with `"v":1`. Both get
-    /// [escapes](crate::escape) for control characters; [`write_line`] adds none.
+    /// [escapes](crate::cli::escape) for control characters; [`write_line`] adds none.
     ///
     /// # Errors
     /// If stdout cannot be written, for example because the pipe is closed.

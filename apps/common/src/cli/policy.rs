@@ -2,7 +2,7 @@
 
 use clap::Args;
 use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
-use paxos_actors::Preset;
+use paxos_actors::node::bootstrap::Preset;
 use paxos_core::ElectionPolicy;
 
 /// The election policy of the nodes that a command starts.

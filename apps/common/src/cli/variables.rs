@@ -6,8 +6,8 @@
 use std::num::NonZeroU64;
 use std::path::PathBuf;
 
-use paxos_actors::bootstrap::DATA;
-use paxos_net::pki::{VariableError, Variables};
+use paxos_actors::internal::DATA;
+use paxos_net::{VariableError, Variables};
 
 /// The path in a variable.
 pub(crate) fn path(name: &str) -> Option<PathBuf> {

@@ -5,7 +5,7 @@ mod play;
 use std::time::{Duration, Instant};
 
 use anyhow::bail;
-use paxos_actors::Preset;
+use paxos_actors::node::bootstrap::Preset;
 use paxos_core::{NodeId, StateMachine};
 use tokio::time::sleep;
 
@@ -15,8 +15,6 @@ use crate::cli::output::Output;
 use crate::cli::timeline::{Timeline, grouped};
 use crate::local_cluster::children::{Children, Layout};
 use crate::subcommands::status::table;
-
-pub use crate::local_cluster::controls::is_node_of_demo;
 
 /// Time limit for an election. Like the next one, it allows for a very slow machine.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(120);

@@ -5,7 +5,7 @@ use std::env;
 use std::pin::pin;
 
 use anyhow::anyhow;
-use paxos_net::client::Client;
+use paxos_net::Client;
 use ratatui::crossterm::event::KeyCode;
 use tokio::sync::mpsc;
 

@@ -9,13 +9,12 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, anyhow, bail};
-use paxos_actors::internal::private_folder;
-use paxos_actors::{CLUSTER_FILE, ClusterFile, NodeSettings};
-use paxos_actors::{InitOptions, Preset, node_folder};
+use paxos_actors::config::{ClusterFile, NodeSettings};
+use paxos_actors::internal::{node_folder, private_folder};
+use paxos_actors::node::bootstrap::{CLUSTER_FILE, InitOptions, Preset};
 use paxos_core::{NodeId, StateMachine};
-use paxos_net::client::{Client, ClientConfig, ClusterStatus};
-use paxos_net::credentials::Credentials;
-use paxos_net::internal::VARIABLE_NAMES;
+use paxos_net::internal::{ClusterStatus, VARIABLE_NAMES};
+use paxos_net::{Client, ClientConfig, Credentials};
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 use tokio::io::{AsyncBufReadExt, BufReader, Lines};
@@ -102,7 +101,7 @@ impl Children {
     ///
     /// # Errors
     /// As for [`Children::start`].
-    pub async fn start_with_settings<S: StateMachine>(
+    pub(crate) async fn start_with_settings<S: StateMachine>(
         program: PathBuf,
         layout: Layout,
         preset: Preset,
@@ -114,7 +113,7 @@ impl Children {
         let read_replicas = addresses.split_off(layout.voters);
         let voters = InitOptions::new(folder.path(), addresses);
         let options = InitOptions { preset, read_replicas, ..voters };
-        let cluster = paxos_actors::init::<S>(&options)?;
+        let cluster = paxos_actors::node::bootstrap::init::<S>(&options)?;
         let mut config = client_config(&cluster, folder.path())?;
         config.timeout = STATUS_TIMEOUT;
         let client = Client::new(config)?;
@@ -156,7 +155,7 @@ impl Children {
     }
 
     /// The process id of a running node.
-    pub fn process_id(&self, node: NodeId) -> Option<u32> {
+    pub(crate) fn process_id(&self, node: NodeId) -> Option<u32> {
         self.running.get(&node)?.process.id()
     }
 
@@ -169,7 +168,7 @@ impl Children {
     ///
     /// # Errors
     /// If it cannot be written.
-    pub fn set_cluster(&mut self, cluster: ClusterFile) -> anyhow::Result<()> {
+    pub(crate) fn set_cluster(&mut self, cluster: ClusterFile) -> anyhow::Result<()> {
         fs::write(self.cluster_path(), cluster.to_toml())
             .context("cannot write the cluster file")?;
         self.cluster = cluster;
@@ -251,7 +250,7 @@ impl Children {
 
     /// The lines that nodes print after they have become ready. If more than 16 lines wait, further
     /// ones are dropped. `None` after the first call.
-    pub fn take_output(&mut self) -> Option<mpsc::Receiver<String>> {
+    pub(crate) fn take_output(&mut self) -> Option<mpsc::Receiver<String>> {
         self.output.take()
     }
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
 
-use paxos_net::network::{Sockets, Udp};
+use paxos_net::internal::{Sockets, Udp};
 use quinn::udp::{RecvMeta, Transmit};
 use quinn::{AsyncUdpSocket, UdpPoller};
 use tokio::signal::unix::{SignalKind, signal};

@@ -3,7 +3,8 @@
 use std::io::{self, Read as _};
 
 use clap::Args;
-use paxos_actors::http::{BODY_MAX, parse_json, to_json};
+use paxos_actors::http::BODY_MAX;
+use paxos_actors::internal::{parse_json, to_json};
 use paxos_core::internal::without_bom;
 use paxos_core::{IdempotencyKey, StateMachine};
 use paxos_net::ClientError;

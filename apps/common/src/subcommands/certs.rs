@@ -9,15 +9,14 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use clap::{Args, Subcommand, ValueEnum};
-use paxos_actors::internal::AUTHORITY_FOLDER;
-use paxos_actors::{ClusterFile, node_folder};
+use paxos_actors::config::ClusterFile;
+use paxos_actors::internal::node_folder;
+use paxos_actors::node::bootstrap::AUTHORITY_FOLDER;
 use paxos_core::NodeId;
-use paxos_net::authority::LEAF_LIFE;
-use paxos_net::certs::{self, CERTIFICATE_FILE, CertsError};
-use paxos_net::identity::ANY_CLUSTER;
-use paxos_net::pki::ExpiryWarning;
-use paxos_net::{
-    Authority, CertificateReport, Credentials, HostName, Identity, IdentityRole, Serial,
+use paxos_net::Credentials;
+use paxos_net::internal::{
+    ANY_CLUSTER, Authority, CERTIFICATE_FILE, CertificateReport, CertsError, ExpiryWarning,
+    HostName, Identity, IdentityRole, LEAF_LIFE, Serial, certs,
 };
 use serde::Serialize;
 

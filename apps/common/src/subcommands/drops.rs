@@ -6,12 +6,9 @@ use anyhow::Context;
 use clap::{Args, Subcommand};
 use paxos_core::internal::CommandPlace;
 use paxos_core::{NodeId, RoleKind, Slot};
-use paxos_net::NodeStatus;
-use paxos_net::client::ClusterHealth;
-use paxos_net::internal::read_failure;
+use paxos_net::internal::{DroppedCommands, FailedCommand, is_admin, read_failure};
 use paxos_net::protocol::Refused;
-use paxos_net::wire::DroppedCommands;
-use paxos_net::{Client, ClientError, FailedCommand, is_admin};
+use paxos_net::{Client, ClientError, ClusterHealth, NodeStatus};
 use serde::Serialize;
 
 use crate::cli::escape::escape_json;

@@ -3,12 +3,11 @@
 use std::time::Duration;
 
 use clap::Args;
-use paxos_actors::clock::Clock;
-use paxos_actors::internal::{FoundedCluster, FoundingCommand};
+use paxos_actors::internal::{Clock, FoundedCluster, FoundingCommand};
 use paxos_actors::node::FoundingError;
 use paxos_core::StateMachine;
-use paxos_net::Network;
-use paxos_net::client::PeerAccess;
+use paxos_net::PeerAccess;
+use paxos_net::internal::Network;
 use serde::Serialize;
 
 use crate::cli::app::block_on;

@@ -4,8 +4,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
-use paxos_actors::{CLUSTER_FILE, ClusterFile};
-use paxos_actors::{InitOptions, Preset};
+use paxos_actors::config::ClusterFile;
+use paxos_actors::node::bootstrap::{CLUSTER_FILE, InitOptions, Preset};
 use paxos_core::{Membership, StateMachine};
 use serde::Serialize;
 
@@ -103,7 +103,7 @@ impl InitCommand {
     /// with the default settings of its service, and prints them and the next steps.
     ///
     /// # Errors
-    /// See [`paxos_actors::InitError`]. An existing cluster is never overwritten.
+    /// See [`paxos_actors::node::bootstrap::InitError`]. An existing cluster is never overwritten.
     pub fn run<S: StateMachine>(&self, preset: Preset, output: &Output) -> anyhow::Result<Exit> {
         if self.nodes.is_empty() && self.witnesses.is_empty() {
             let has_roles = !self.learners.is_empty() || !self.read_replicas.is_empty();
@@ -124,7 +124,8 @@ impl InitCommand {
         };
         let extended = self.quorums.extended()?;
         require_replicas(&extended.apply(options.membership()?)?)?;
-        let (cluster, membership) = paxos_actors::init_with::<S>(&options, &extended)?;
+        let (cluster, membership) =
+            paxos_actors::node::bootstrap::init_with::<S>(&options, &extended)?;
         let created = CreatedFiles::of(dir, &cluster);
         output.result(created.text(), &created)?;
         for line in tolerance(&membership.quorums) {
@@ -156,7 +157,7 @@ impl CreatedFiles {
         let nodes = cluster.nodes.iter().map(|(node, address)| CreatedNode {
             node: node.0,
             addr: address.clone(),
-            folder: paxos_actors::node_folder(dir, *node),
+            folder: paxos_actors::internal::node_folder(dir, *node),
         });
         CreatedFiles {
             cluster: cluster.cluster.to_string(),

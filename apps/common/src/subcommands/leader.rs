@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use paxos_core::{Membership, NodeId};
-use paxos_net::client::{Client, ClientError, ObservedChange};
-use paxos_net::protocol::ChangeRecord;
+use paxos_net::internal::{ChangeRecord, ObservedChange};
+use paxos_net::{Client, ClientError};
 use serde::Serialize;
 use tokio::time::timeout;
 
@@ -218,7 +218,8 @@ pub fn describe(change: &ObservedChange) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use paxos_core::{Ballot, ElectionPhase, LeaderChange};
+    use paxos_core::internal::ElectionPhase;
+    use paxos_core::{Ballot, LeaderChange};
     use std::time::Duration;
 
     fn record(

@@ -3,9 +3,11 @@
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use paxos_actors::{InitError, LEASE_LIMITS};
-use paxos_core::{ElectionOptions, format_duration, parse_duration};
-use paxos_net::client::LeaseStatus;
+use paxos_actors::internal::LEASE_LIMITS;
+use paxos_actors::node::bootstrap::InitError;
+use paxos_core::ElectionOptions;
+use paxos_core::internal::{format_duration, parse_duration};
+use paxos_net::LeaseStatus;
 use serde::Serialize;
 
 use crate::cli::exit::Exit;

@@ -4,10 +4,10 @@ use std::fmt;
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
-use paxos_actors::log::{Inspection, LocatedRecord, SegmentReport};
-use paxos_actors::{LoggedCommand, StartError};
-use paxos_core::internal::DropEntry;
-use paxos_core::{BatchContent, ClusterEntry, Record, Slot, StateMachine, Value};
+use paxos_actors::config::StartError;
+use paxos_actors::internal::{Inspection, LocatedRecord, LoggedCommand, SegmentReport};
+use paxos_core::internal::{BatchContent, ClusterEntry, DropEntry, Record};
+use paxos_core::{Slot, StateMachine, Value};
 use serde::Serialize;
 
 use crate::cli::exit::Exit;
@@ -66,7 +66,7 @@ impl LogCommand {
     /// Runs the subcommand. It never writes to the node's folder.
     ///
     /// # Errors
-    /// See [`paxos_actors::StartError`], for example if the node is running or the log is damaged.
+    /// See [`paxos_actors::config::StartError`], for example if the node is running or the log is damaged.
     pub fn run(&self, output: &Output) -> anyhow::Result<Exit> {
         self.run_with(output, |_| Vec::new())
     }

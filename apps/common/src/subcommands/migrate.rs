@@ -3,8 +3,9 @@
 use std::env;
 
 use clap::Args;
-use paxos_actors::log::OpenError;
-use paxos_actors::{Migration, StartError};
+use paxos_actors::config::StartError;
+use paxos_actors::internal::OpenError;
+use paxos_actors::node::Migration;
 use paxos_core::{NodeId, StateMachine};
 
 use crate::cli::exit::{Exit, Fault};
@@ -28,7 +29,7 @@ impl MigrateCommand {
     /// Converts the data of a node of the service `S`.
     ///
     /// # Errors
-    /// See [`paxos_actors::MigrationError`].
+    /// See [`paxos_actors::node::MigrationError`].
     pub fn run<S: StateMachine>(&self, output: &Output) -> anyhow::Result<Exit> {
         let migration = Migration::new(self.node.cluster_path(), NodeId(self.node.node))
             .data_dir(self.node.data_dir(&self.node.config()?))

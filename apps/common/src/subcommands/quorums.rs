@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 use std::str::FromStr;
 
 use clap::Args;
-use paxos_actors::ExtendedInitOptions;
-use paxos_core::{NodeId, Quorums};
+use paxos_actors::node::bootstrap::ExtendedInitOptions;
+use paxos_core::NodeId;
+use paxos_core::internal::Quorums;
 
 use crate::cli::exit::Fault;
 

@@ -4,17 +4,16 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::fs::File;
 use std::path::Path;
-use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use paxos_actors::internal::{failure_of, save_snapshot};
-use paxos_actors::log::{SnapshotContent, SnapshotReport, Snapshots};
-use paxos_core::service::replica::service_of_snapshot;
-use paxos_core::{NodeId, Replica, RestoreError, Slot, StateMachine};
-use paxos_net::client::Client;
+use paxos_actors::internal::{
+    SnapshotContent, SnapshotReport, Snapshots, failure_of, save_snapshot,
+};
+use paxos_core::internal::{Replica, service_of_snapshot};
+use paxos_core::{NodeId, RestoreError, StateMachine};
 use serde::Serialize;
 
-use crate::cli::exit::{Exit, Fault, of_call};
+use crate::cli::exit::{Exit, Fault};
 use crate::cli::options::{Common, NodeOptions};
 use crate::cli::output::Output;
 
@@ -150,26 +149,6 @@ fn save_now(only: Option<u64>, common: &Common, output: &Output) -> anyhow::Resu
     } else {
         Err(Fault::new(Exit::TryAgain, missed.join("\n")).into())
     }
-}
-
-/// Waits until a node has applied every slot below `end`, makes it save a snapshot of them, and
-/// waits until the snapshot is on disk. Returns the first slot that the newest snapshot does not
-/// cover.
-///
-/// `timeout` does not include the time in which the node creates a snapshot, because a large state
-/// can take minutes. If the client has an adaptive timeout, it grows in a slow cluster.
-///
-/// # Errors
-/// See [`paxos_net::ClientError`]. Also if the snapshot is not saved in time.
-pub async fn save(
-    client: &Client,
-    node: NodeId,
-    end: Slot,
-    timeout: Duration,
-    output: &Output,
-) -> anyhow::Result<Slot> {
-    let saved = save_snapshot(client, node, end, timeout, output).await;
-    saved.map_err(|error| of_call(error.into()))
 }
 
 /// Lists the snapshots in the folder of a node. Fails if one of them is damaged.

@@ -5,10 +5,8 @@ use std::time::SystemTime;
 
 use clap::Args;
 use paxos_core::NodeId;
-use paxos_net::client::{ClusterHealth, ClusterStatus, NodeView};
-use paxos_net::credentials::expiry_warning;
-use paxos_net::wire::DroppedCommands;
-use paxos_net::{HealthFinding, Symptom, Versions};
+use paxos_net::internal::{ClusterStatus, DroppedCommands, NodeView, Versions, expiry_warning};
+use paxos_net::{ClusterHealth, HealthFinding, Symptom};
 use serde::Serialize;
 
 use crate::cli::exit::{Exit, Fault};

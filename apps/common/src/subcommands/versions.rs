@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use paxos_core::encoding::marks::printable;
+use paxos_core::internal::printable;
 use paxos_core::{NodeId, StateMachine};
-use paxos_net::client::ClusterHealth;
-use paxos_net::{Client, NetworkDetails, NodeStatus, Versions};
+use paxos_net::internal::{NetworkDetails, Versions};
+use paxos_net::{Client, ClusterHealth, NodeStatus};
 
 use crate::subcommands::quorums::node_list;
 

@@ -1,8 +1,8 @@
 //! `delete`: removes a counter, optionally only if it has an expected value.
 
 use clap::Args;
-use paxos_app::app::block_on;
 use paxos_app::exit::{Exit, Fault};
+use paxos_app::internal::block_on;
 use paxos_app::options::Common;
 use paxos_app::output::Output;
 

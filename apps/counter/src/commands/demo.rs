@@ -4,16 +4,13 @@ use std::time::Duration;
 
 use clap::Args;
 use paxos_actors::client::ReadLevel;
-use paxos_app::app::block_on;
-use paxos_app::children::Layout;
-use paxos_app::dash::is_interactive;
-use paxos_app::demo::{CATCH_UP_TIMEOUT, DemoCluster, DemoResult};
 use paxos_app::exit::Exit;
+use paxos_app::internal::{
+    CATCH_UP_TIMEOUT, DemoCluster, DemoResult, Layout, PolicyOptions, block_on, grouped,
+    is_interactive, unless_stopped,
+};
 use paxos_app::output::Output;
-use paxos_app::policy::PolicyOptions;
-use paxos_app::signals::unless_stopped;
-use paxos_app::timeline::grouped;
-use paxos_net::client::{ClientConfig, ClientOf};
+use paxos_net::{ClientConfig, ClientOf};
 
 use counter::CounterService;
 use load::clients::{CountingClients, LoadPlan};

@@ -3,9 +3,10 @@
 use clap::Args;
 use paxos_actors::client::ReadLevel;
 use paxos_app::exit::Exit;
-use paxos_app::options::{Common, ReadOption, print_read};
+use paxos_app::internal::print_read;
+use paxos_app::options::{Common, ReadOption};
 use paxos_app::output::Output;
-use paxos_net::client::{ClientError, ClientOf, Read};
+use paxos_net::{ClientError, ClientOf, Read};
 
 use counter::{Answer, CounterService, Query};
 

@@ -3,9 +3,10 @@
 use clap::Args;
 use paxos_actors::client::ReadLevel;
 use paxos_app::exit::Exit;
-use paxos_app::options::{Common, ReadOption, print_read};
+use paxos_app::internal::print_read;
+use paxos_app::options::{Common, ReadOption};
 use paxos_app::output::Output;
-use paxos_net::client::{ClientError, ClientOf, Read};
+use paxos_net::{ClientError, ClientOf, Read};
 use serde::Serialize;
 
 use counter::{Answer, CounterService, Query};
@@ -93,7 +94,7 @@ mod tests {
         let named = |name, value| NamedCounter { name, value };
         let all = All { counters: vec![named("a", 1), named("größe", 22)] };
         assert_eq!(all.text(), "a      1\ngröße  22");
-        let json = paxos_app::output::json(&all).unwrap();
+        let json = paxos_app::internal::json(&all).unwrap();
         let start = r#"{"v":1,"counters":[{"name":"a","value":1},"#;
         assert!(json.starts_with(start), "{json}");
     }

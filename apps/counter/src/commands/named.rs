@@ -30,7 +30,7 @@ mod tests {
 
     #[test]
     fn the_json_output_is_as_documented() {
-        let text = paxos_app::output::json(&NamedCounter { name: "hits", value: 2 }).unwrap();
+        let text = paxos_app::internal::json(&NamedCounter { name: "hits", value: 2 }).unwrap();
         assert_eq!(text, r#"{"v":1,"name":"hits","value":2}"#);
     }
 

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use paxos_actors::NodeStep;
-use paxos_core::effect::ElectionPhase;
+use paxos_actors::driver::NodeStep;
+use paxos_core::internal::ElectionPhase;
 use paxos_core::{AcceptorMessage, Ballot, LeaderChange, Message, NodeId, ProposerMessage};
 use paxos_virtual::{Listener, Trace};
 

@@ -4,7 +4,7 @@ use std::fmt;
 use std::time::Duration;
 
 use clap::Args;
-use paxos_actors::TimerMode;
+use paxos_actors::config::TimerMode;
 use paxos_core::{ElectionOptions, Membership, NodeId, Random};
 use paxos_net::ClientConfig;
 use paxos_simulator::checkers::counter_history::{self, Call};

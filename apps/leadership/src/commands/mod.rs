@@ -10,8 +10,8 @@ use std::ffi::OsString;
 use std::process::ExitCode;
 
 use clap::{Args, Parser, Subcommand};
-use paxos_app::app;
 use paxos_app::exit::{Exit, Fault};
+use paxos_app::internal;
 
 pub use self::run::POLICY_NAMES;
 use crate::setup::detector::Family;
@@ -42,7 +42,7 @@ enum Command {
 
 /// Runs a command line with these detectors.
 pub fn run(words: Vec<OsString>, families: &[Family]) -> ExitCode {
-    app::run_with(words, |line: Line| match line.command {
+    internal::run_with(words, |line: Line| match line.command {
         Command::Report(report) => report.run(families),
         Command::Replay(replay) => replay.run(families),
         Command::Record(record) => record.run(),

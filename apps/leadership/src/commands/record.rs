@@ -9,11 +9,12 @@ use std::time::Duration;
 use anyhow::Context;
 use clap::Args;
 use paxos_app::exit::{Exit, Fault};
-use paxos_app::options::{Common, parse_seconds};
-use paxos_app::signals::Signals;
-use paxos_app::stderr;
+use paxos_app::internal;
+use paxos_app::internal::{Signals, parse_seconds};
+use paxos_app::options::Common;
 use paxos_core::{NodeId, Time};
-use paxos_net::{Client, ClientError, HeartbeatPage, ReceivedHeartbeat};
+use paxos_net::internal::{HeartbeatPage, ReceivedHeartbeat};
+use paxos_net::{Client, ClientError};
 use tokio::sync::mpsc;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{interval, sleep};
@@ -71,7 +72,7 @@ impl RecordTrace {
             let text = "no node has reported a heartbeat: start the nodes, or raise --duration";
             return Err(Fault::new(Exit::NoQuorum, text).into());
         }
-        stderr::write(format!("recorded {} heartbeats\n", recording.count));
+        internal::write(format!("recorded {} heartbeats\n", recording.count));
         done.map(|()| Exit::Done)
     }
 
@@ -116,7 +117,7 @@ impl RecordTrace {
                     if failed.is_superset(&nodes) && recording.count == 0 {
                         return Err(error.into());
                     }
-                    stderr::write(format!("{node} is left out until it answers: {error}\n"));
+                    internal::write(format!("{node} is left out until it answers: {error}\n"));
                 }
                 (_, Err(_)) => {}
             }

@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use clap::Args;
 use paxos_app::exit::{Exit, Fault};
-use paxos_app::options::one_of;
-use paxos_core::CampaignOrder::{self, Random, Ranked};
+use paxos_app::internal::one_of;
+use paxos_core::CampaignOrder;
+use paxos_core::CampaignOrder::{Random, Ranked};
 use paxos_virtual::Printed;
 
 use crate::cluster::scenario::Scenario;

@@ -4,7 +4,8 @@
 use std::time::Duration;
 
 use leadership_traces::{Arrival, PackedTrace};
-use paxos_core::{Detector, LinkMeasurement, NodeId, Time};
+use paxos_core::internal::LinkMeasurement;
+use paxos_core::{Detector, NodeId, Time};
 
 use crate::setup::detector::{Family, Tuned};
 use crate::statistics::{Estimate, cautious_rate, millis};

@@ -4,7 +4,8 @@ use std::fmt::{self, Write};
 use std::time::Duration;
 
 use leadership_traces::{PackedTrace, TraceCounts};
-use paxos_core::{CampaignOrder, format_duration};
+use paxos_core::CampaignOrder;
+use paxos_core::internal::format_duration;
 
 use super::advice;
 use super::quality::Quality;

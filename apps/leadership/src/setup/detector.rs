@@ -5,10 +5,7 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
-use paxos_core::roles::election::detector::chen::Chen;
-use paxos_core::roles::election::detector::fixed::Fixed;
-use paxos_core::roles::election::detector::normal;
-use paxos_core::roles::election::detector::phi::Phi;
+use paxos_core::internal::{Chen, Fixed, Phi, normal};
 use paxos_core::{Detector, Election, PhiOptions};
 
 use crate::statistics::millis;

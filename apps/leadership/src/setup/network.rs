@@ -5,7 +5,8 @@ use std::fmt;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use paxos_core::{NodeId, parse_duration};
+use paxos_core::NodeId;
+use paxos_core::internal::parse_duration;
 use paxos_virtual::{Conditions, LinkProfile, NODES_MAX, Noise};
 
 use crate::statistics::millis;

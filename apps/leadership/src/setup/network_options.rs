@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use clap::Args;
 use paxos_app::exit::Fault;
-use paxos_core::format_duration;
+use paxos_core::internal::format_duration;
 
 use super::network::{self, NODES, NetworkModel, PRESETS, RACK};
 use super::network_file;

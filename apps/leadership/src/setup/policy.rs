@@ -3,8 +3,9 @@
 use std::fmt::{self, Write};
 use std::time::Duration;
 
-use paxos_actors::NodeSettings;
-use paxos_core::{CampaignOrder, DetectorChoice, ElectionOptions, ElectionPolicy, format_duration};
+use paxos_actors::config::NodeSettings;
+use paxos_core::internal::format_duration;
+use paxos_core::{CampaignOrder, DetectorChoice, ElectionOptions, ElectionPolicy};
 
 use super::detector::{Family, Tuned};
 
@@ -108,7 +109,7 @@ impl fmt::Display for Policy {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use paxos_actors::ClusterFile;
+    use paxos_actors::config::ClusterFile;
 
     const HEAD: &str = "version = 1\ncluster = \"0000000000000000000000000000feed\"\n\
                         service = \"sum\"\n[[node]]\nid = 1\naddress = \"h:1\"\n";

@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use leadership::{Detector, Laboratory, NodeId, Time};
-use paxos_core::roles::election::detector::fixed::Fixed;
+use paxos_core::internal::Fixed;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Fault {

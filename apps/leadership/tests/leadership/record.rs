@@ -1,8 +1,9 @@
 //! `record` with real nodes.
 
 use leadership_traces::Trace;
-use paxos_actors::{InitOptions, Node, init};
-use paxos_app::ports::free_addresses;
+use paxos_actors::Node;
+use paxos_actors::node::bootstrap::{InitOptions, init};
+use paxos_app::internal::free_addresses;
 use paxos_simulator::simulation::Sum;
 
 use crate::{leadership, stdout_of};

@@ -19,7 +19,7 @@ fn replay(minutes: u64, is_lost: impl Fn(u64) -> bool, target: &str) -> String {
 
 fn suspect_after_ms(text: &str) -> u128 {
     let (_, rest) = text.split_once("\nsuspect_after = \"").unwrap();
-    paxos_core::parse_duration(rest.split_once('"').unwrap().0).unwrap().as_millis()
+    paxos_core::internal::parse_duration(rest.split_once('"').unwrap().0).unwrap().as_millis()
 }
 
 #[test]

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use paxos_core::{LinkMeasurement, Time};
+use paxos_core::Time;
+use paxos_core::internal::LinkMeasurement;
 
 use crate::beat::{Beat, Beats, Micros};
 use crate::error::TraceError;

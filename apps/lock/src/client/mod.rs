@@ -1,7 +1,7 @@
 //! The client library of the lock service.
 //!
 //! ```no_run
-//! # async fn example(client: paxos_net::client::Client) -> anyhow::Result<()> {
+//! # async fn example(client: paxos_net::Client) -> anyhow::Result<()> {
 //! use lock::{AcquireOptions, LockClient};
 //!
 //! let locks = LockClient::new(client);
@@ -25,10 +25,10 @@ mod waiter;
 use std::time::Duration;
 
 use paxos_actors::client::{ReadLevel, TopicFilter};
-use paxos_actors::driver::clock::Clock;
+use paxos_actors::internal::Clock;
 use paxos_actors::service::Position;
 use paxos_core::Time;
-use paxos_net::client::{Client, ClientError, Read, Watched, Watcher};
+use paxos_net::{Client, ClientError, Read, Watched, Watcher};
 use thiserror::Error;
 use tokio::runtime::Handle;
 use tokio::time::{sleep, timeout};

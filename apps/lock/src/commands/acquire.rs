@@ -3,9 +3,9 @@
 use std::process::ExitCode;
 
 use clap::Args;
+use paxos_app::internal::Signals;
 use paxos_app::options::Common;
 use paxos_app::output::Output;
-use paxos_app::signals::Signals;
 use serde::Serialize;
 
 use lock::client::Grant;

@@ -2,12 +2,9 @@
 
 use std::time::Duration;
 
-use paxos_app::app::block_on;
-use paxos_app::children::Layout;
-use paxos_app::demo::{DemoCluster, DemoResult};
 use paxos_app::exit::Exit;
+use paxos_app::internal::{DemoCluster, DemoResult, Layout, block_on, unless_stopped};
 use paxos_app::output::Output;
-use paxos_app::signals::unless_stopped;
 
 use lock::{AcquireOptions, LockServiceV2};
 

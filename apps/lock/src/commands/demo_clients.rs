@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use paxos_net::client::{Client, ClientConfig};
+use paxos_net::{Client, ClientConfig};
 use serde::Serialize;
 use tokio::task::JoinSet;
 use tokio::time::sleep;

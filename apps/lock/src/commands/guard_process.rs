@@ -21,9 +21,9 @@ use std::time::Duration;
 
 use clap::Args;
 use nix::sys::signal::{SigSet, Signal};
-use paxos_actors::driver::clock::Clock;
-use paxos_app::app::block_on;
+use paxos_actors::internal::Clock;
 use paxos_app::exit::Exit;
+use paxos_app::internal::block_on;
 use paxos_app::output::Output;
 use paxos_core::Time;
 use paxos_net::internal::SECRET_VARIABLES;

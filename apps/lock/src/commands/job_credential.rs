@@ -6,11 +6,8 @@ use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use paxos_net::authority::KeyKind;
-use paxos_net::identity::ANY_CLUSTER;
-use paxos_net::internal::{SecretAuthority, derive_authority};
-use paxos_net::pki::{ClusterSecret, Variables};
-use paxos_net::{Credentials, Identity};
+use paxos_net::internal::{ANY_CLUSTER, Identity, KeyKind, SecretAuthority, derive_authority};
+use paxos_net::{ClusterSecret, Credentials, Variables};
 use tempfile::NamedTempFile;
 
 /// The name of the client.

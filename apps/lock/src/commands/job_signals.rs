@@ -3,7 +3,7 @@
 use std::io;
 use std::process::{Command, Stdio};
 
-use paxos_app::signals::is_ignored;
+use paxos_app::internal::is_ignored;
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc::{Receiver, Sender, channel};

@@ -7,8 +7,8 @@ use std::io::{self, Read};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
-use paxos_app::escape::escape_text;
-use paxos_app::stderr;
+use paxos_app::internal;
+use paxos_app::internal::escape_text;
 use rustix::fs::{Access, access};
 use rustix::io::Errno;
 
@@ -44,7 +44,7 @@ pub fn report(name: &OsStr, error: &io::Error) -> u8 {
     let lacks_loader = error.kind() == io::ErrorKind::NotFound && find(name).is_ok();
     let cause = if lacks_loader { "a loader or an interpreter is missing: " } else { "" };
     let text = format!("lock: {} cannot be started: {cause}{error}\n", name.display());
-    stderr::write(escape_text(&text).into_owned());
+    internal::write(escape_text(&text).into_owned());
     if error.kind() == io::ErrorKind::NotFound { NOT_FOUND } else { NOT_EXECUTABLE }
 }
 

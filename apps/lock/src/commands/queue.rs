@@ -2,9 +2,10 @@
 
 use clap::Args;
 use paxos_app::exit::Exit;
-use paxos_app::options::{Common, ReadOption, print_read};
+use paxos_app::internal::print_read;
+use paxos_app::options::{Common, ReadOption};
 use paxos_app::output::Output;
-use paxos_net::client::Read;
+use paxos_net::Read;
 use serde::Serialize;
 
 use lock::machine::WaiterView;

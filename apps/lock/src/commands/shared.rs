@@ -9,7 +9,7 @@ use paxos_actors::client::ReadLevel;
 use paxos_app::exit::{Exit, Fault};
 use paxos_app::options::Common;
 use paxos_app::output::Output;
-use paxos_net::pki::Variables;
+use paxos_net::Variables;
 use tokio::time::{sleep, timeout};
 
 use lock::locks::is_name;

@@ -2,10 +2,10 @@
 
 use clap::Args;
 use paxos_app::exit::Exit;
-use paxos_app::options::{Common, ReadOption, print_read};
+use paxos_app::internal::{print_read, rfc3339};
+use paxos_app::options::{Common, ReadOption};
 use paxos_app::output::Output;
-use paxos_app::timestamp::rfc3339;
-use paxos_net::client::Read;
+use paxos_net::Read;
 
 use lock::machine::{HolderView, LockView};
 use lock::starts::{LastStart, StartState};

@@ -5,13 +5,11 @@ use std::time::Duration;
 use clap::Args;
 use paxos_actors::client::{ReadLevel, TopicFilter};
 use paxos_actors::service::Position;
-use paxos_app::app::block_on;
 use paxos_app::exit::Exit;
+use paxos_app::internal::{block_on, while_read, with_outage_reports};
 use paxos_app::options::Common;
-use paxos_app::outage::with_outage_reports;
 use paxos_app::output::Output;
-use paxos_app::signals::while_read;
-use paxos_net::client::{ClientError, Read, Watched};
+use paxos_net::{ClientError, Read, Watched};
 use serde::Serialize;
 use tokio::time::sleep;
 

@@ -1,8 +1,7 @@
 //! Known faults of other lock services, see `tests/docs/faults.md`.
 
-use paxos_core::NodeId;
-use paxos_core::base::ids::Origin;
-use paxos_core::protocol::value::Value;
+use paxos_core::internal::Origin;
+use paxos_core::{NodeId, Value};
 
 use super::repetitions::short_or_full;
 use super::*;
@@ -141,7 +140,7 @@ fn f6_tokens_rise_across_snapshots_leaders_and_memberships() {
 fn change_membership(scenario: &mut Scenario) {
     let configurations = scenario.driver.replica.configurations();
     let (base, newest) = configurations.newest();
-    let change = Box::new(paxos_core::cluster::membership::Reconfigure {
+    let change = Box::new(paxos_core::internal::Reconfigure {
         base: *base,
         membership: newest.clone(),
         origin: Origin { node: NodeId(1), incarnation: 1, number: 0 },

@@ -1,8 +1,6 @@
 //! Sessions expire although the leader keeps changing, and never too early.
 
-use paxos_core::base::FrameworkVersion;
-use paxos_core::base::random::Random;
-use paxos_core::{Context, Slot};
+use paxos_core::{Context, FrameworkVersion, Random, Slot};
 
 use super::repetitions::short_or_full;
 use super::*;

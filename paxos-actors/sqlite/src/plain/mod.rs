@@ -10,7 +10,7 @@ use std::io::{self, Read};
 use std::path::Path;
 
 use paxos_actors::internal::PlainFileCounts;
-use paxos_core::encoding::marks::printable;
+use paxos_core::internal::printable;
 use rusqlite::limits::Limit;
 use rusqlite::{Connection, ErrorCode, OpenFlags, Result};
 

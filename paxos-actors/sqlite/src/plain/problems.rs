@@ -3,7 +3,7 @@
 use std::fmt::Display;
 use std::io;
 
-use paxos_core::encoding::marks::printable;
+use paxos_core::internal::printable;
 
 /// Further problems are only counted.
 const LISTED_MAX: usize = 1000;

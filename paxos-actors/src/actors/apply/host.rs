@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use paxos_core::{Applied, Slot, Time, Value};
+use paxos_core::internal::Applied;
+use paxos_core::{Slot, Time, Value};
 
 use crate::actors::state::NodeStore;
 use crate::applier::host::{ApplyHost, ApplyOutput, ApplyTimer};

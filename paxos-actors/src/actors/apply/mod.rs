@@ -7,8 +7,8 @@ mod host;
 use std::time::Duration;
 
 use actix::{Actor, ActorContext, ActorFutureExt, AsyncContext, Context, Handler, WrapFuture};
-use paxos_core::encoding::marks;
-use paxos_core::{Applied, Effect, Envelope, LocalMessage, Outcome, Slot, SnapshotSchedule, Time};
+use paxos_core::internal::{Applied, Outcome, SnapshotSchedule, marks};
+use paxos_core::{Effect, Envelope, LocalMessage, Slot, Time};
 
 use self::host::ActorHost;
 use crate::actors::snapshot_store::FetchedState;

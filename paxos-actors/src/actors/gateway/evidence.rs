@@ -1,8 +1,8 @@
 //! Collects the evidence for the guard, and takes part in the surveys of links.
 
 use actix::{Context, Handler};
-use paxos_core::internal::{SurveyAnswer, SurveyRound};
-use paxos_core::{Input, LinkMeasurement, NodeId, Time, UpkeepMessage};
+use paxos_core::internal::{LinkMeasurement, SurveyAnswer, SurveyRound, UpkeepMessage};
+use paxos_core::{Input, NodeId, Time};
 use paxos_net::internal::has_small_mtu;
 
 use super::GatewayActor;

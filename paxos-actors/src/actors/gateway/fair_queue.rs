@@ -221,8 +221,9 @@ impl FairQueue {
 mod tests {
     use super::*;
     use bytes::Bytes;
-    use paxos_core::{NodeId, Operation, SessionId, Time};
-    use paxos_net::protocol::Call;
+    use paxos_core::internal::Operation;
+    use paxos_core::{NodeId, SessionId, Time};
+    use paxos_net::internal::Call;
 
     use crate::actors::gateway::pending::{AdmissionKind, Source};
 

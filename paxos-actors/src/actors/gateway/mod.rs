@@ -23,15 +23,13 @@ use actix::{
     Actor, ActorContext, ActorFutureExt, AsyncContext, Context, Handler, ResponseActFuture,
     WrapFuture,
 };
-use paxos_core::internal::is_forming;
-use paxos_core::{
-    Ballot, Effect, ElectionPhase, LeaderChange, Membership, NodeId, RoleKind, Slot, Status, Time,
-};
-use paxos_net::Caller;
+use paxos_core::internal::{ElectionPhase, is_forming};
+use paxos_core::{Ballot, Effect, LeaderChange, Membership, NodeId, RoleKind, Slot, Status, Time};
 use paxos_net::NodeStatus;
-use paxos_net::protocol::{
-    Call, ChangeRecord, ClientResponse, MembersReport, Refused, Relay, Response, Unavailable,
+use paxos_net::internal::{
+    Call, Caller, ChangeRecord, ClientResponse, MembersReport, Relay, Response, Unavailable,
 };
+use paxos_net::protocol::Refused;
 use tokio::sync::oneshot;
 use tokio::task::yield_now;
 

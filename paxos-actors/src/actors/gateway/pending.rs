@@ -2,9 +2,12 @@
 
 use std::sync::Arc;
 
-use paxos_core::{NodeId, ReadLevel, Reconfigure, Time};
-use paxos_net::protocol::{Call, ClientRequest, Forwarded, Refused, Response, Unavailable};
-use paxos_net::{Caller, is_admin};
+use paxos_core::internal::Reconfigure;
+use paxos_core::{NodeId, ReadLevel, Time};
+use paxos_net::internal::{
+    Call, Caller, ClientRequest, Forwarded, Response, Unavailable, is_admin,
+};
+use paxos_net::protocol::Refused;
 
 /// Commands from this size in bytes on are large.
 const LARGE: usize = 64 << 10;

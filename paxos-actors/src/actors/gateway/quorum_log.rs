@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use paxos_core::{NodeId, Time};
-use paxos_net::protocol::{LinkReport, Unavailable};
+use paxos_net::internal::{LinkReport, Unavailable};
 
 /// The name of this module in the log and in `RUST_LOG`.
 const LOG_TARGET: &str = "paxos_actors::gateway::quorum_log";

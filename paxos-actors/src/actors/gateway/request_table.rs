@@ -28,15 +28,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use paxos_core::internal::{AcceptedEncodings, ElectionPhase, Origin, Outcome};
 use paxos_core::service::batch::COMMAND_MAX;
-use paxos_core::{
-    AcceptedEncodings, Effect, ElectionPhase, LeaderChange, LocalMessage, NodeId, Origin, Outcome,
-    ReadLevel, Rejection, Slot, Time,
+use paxos_core::{Effect, LeaderChange, LocalMessage, NodeId, ReadLevel, Rejection, Slot, Time};
+use paxos_net::internal::{
+    Call, Caller, ClientRequest, ClientResponse, Forwarded, Relay, Response, Unavailable,
 };
-use paxos_net::Caller;
-use paxos_net::protocol::{
-    Call, ClientRequest, ClientResponse, Forwarded, Refused, Relay, Response, Unavailable,
-};
+use paxos_net::protocol::Refused;
 
 use super::pending::{AdmissionKind, Connection, Pending, Source};
 use crate::config::gateway_options::GatewayOptions;

@@ -4,7 +4,8 @@
 use std::time::Duration;
 
 use actix::{AsyncContext, Context, Handler};
-use paxos_core::{Measurements, NodeId, RoleKind, Time};
+use paxos_core::internal::Measurements;
+use paxos_core::{NodeId, RoleKind, Time};
 
 use super::GatewayActor;
 use crate::actors::deadline::DeadlineTimer;

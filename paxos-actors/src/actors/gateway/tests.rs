@@ -4,17 +4,19 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use paxos_core::service::batch::{BATCH_MAX, COMMAND_MAX, Commands};
+use paxos_core::internal::{
+    Applied, BATCH_MAX, Commands, Operation, Origin, Outcome, Refusal, Replica,
+};
+use paxos_core::service::batch::COMMAND_MAX;
 use paxos_core::{
-    Applied, Ballot, Configurations, Effect, LeaderChange, LocalMessage, Membership, NodeId,
-    Operation, Origin, Outcome, Proposal, ReadLevel, Refusal, Rejection, Replica, SessionId, Slot,
-    Time,
+    Ballot, Configurations, Effect, LeaderChange, LocalMessage, Membership, NodeId, Proposal,
+    ReadLevel, Rejection, SessionId, Slot, Time,
 };
-use paxos_net::protocol::{
-    Call, ChangeRecord, ClientRequest, ClientResponse, Forwarded, MembershipRequest, Refused,
-    Relay, Response, Unavailable,
+use paxos_net::internal::{
+    Call, Caller, ChangeRecord, ClientRequest, ClientResponse, Forwarded, MembershipRequest, Relay,
+    Replies, Response, Unavailable,
 };
-use paxos_net::{Caller, Replies};
+use paxos_net::protocol::Refused;
 
 use super::request_table::{GatewayAction, RequestTable};
 use super::{CHANGES_MAX, GatewayOptions, Source, remember};

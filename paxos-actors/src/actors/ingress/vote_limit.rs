@@ -57,7 +57,8 @@ impl VoteLimit {
 
 #[cfg(test)]
 mod tests {
-    use paxos_core::{Ballot, Batch, Time, Value};
+    use paxos_core::internal::Batch;
+    use paxos_core::{Ballot, Time, Value};
 
     use super::*;
 

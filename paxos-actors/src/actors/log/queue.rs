@@ -7,8 +7,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::Duration;
 
-use paxos_core::upkeep::UpkeepInput;
-use paxos_core::{Envelope, Fork, FrameworkVersion, Input, Record, Value};
+use paxos_core::internal::{Fork, Record, UpkeepInput};
+use paxos_core::{Envelope, FrameworkVersion, Input, Value};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -305,11 +305,13 @@ impl SyncGroup {
 
 #[cfg(test)]
 mod tests {
-    use paxos_core::{Ballot, Batch, ClusterId, MemberRole, Membership, NodeId, Slot, Time};
+    use paxos_core::internal::{Batch, ClusterId};
+    use paxos_core::{Ballot, MemberRole, Membership, NodeId, Slot, Time};
 
     use super::*;
     use crate::actors::log::tests::router;
-    use crate::log::{DataIdentity, LogOptions, MemoryDisk, format};
+    use crate::log::memory::MemoryDisk;
+    use crate::log::{DataIdentity, LogOptions, format};
 
     #[actix_rt::test]
     async fn a_learner_syncs_the_probe_of_the_guard_but_no_commands() {

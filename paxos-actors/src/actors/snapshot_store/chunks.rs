@@ -6,9 +6,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use paxos_core::{Effect, Envelope, Manifest, Message, NodeId, Slot, SnapshotMessage};
-use paxos_net::Caller;
-use paxos_net::protocol::{ClientResponse, Refused, Response};
+use paxos_core::internal::{Manifest, SnapshotMessage};
+use paxos_core::{Effect, Envelope, Message, NodeId, Slot};
+use paxos_net::internal::{Caller, ClientResponse, Response};
+use paxos_net::protocol::Refused;
 
 use super::{LOG_TARGET, SnapshotKind};
 use crate::log::Snapshots;

@@ -9,9 +9,8 @@ use std::io::{self, Write};
 use std::sync::mpsc::Receiver;
 
 use bytes::Bytes;
-use paxos_core::internal::states_agree;
-use paxos_core::upkeep::UpkeepInput;
-use paxos_core::{Manifest, RestoreError, Slot, StateDigest, Value};
+use paxos_core::internal::{Manifest, StateDigest, UpkeepInput, states_agree};
+use paxos_core::{RestoreError, Slot, Value};
 
 use super::{LOG_TARGET, SnapshotStore};
 use crate::log::{SnapshotError, Snapshots, StateFile};

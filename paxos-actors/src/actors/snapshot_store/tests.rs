@@ -1,16 +1,14 @@
 use std::sync::mpsc;
 
 use actix::{Actor, Context, Handler};
-use paxos_core::{
-    Ballot, Batch, ClusterEntry, ClusterId, FrameworkVersion, Membership, NodeId, Replica,
-    StateMachine, Time,
-};
+use paxos_core::internal::{Batch, ClusterEntry, ClusterId, Replica};
+use paxos_core::{Ballot, FrameworkVersion, Membership, NodeId, StateMachine, Time};
 
 use super::*;
 use crate::actors::gateway::tests::sum::Sum;
 use crate::actors::log::tests::router;
 use crate::actors::state::memory::MemoryStore;
-use crate::log::MemoryDisk;
+use crate::log::memory::MemoryDisk;
 
 /// Passes on the states that the apply actor would get.
 struct Apply(mpsc::Sender<FetchedState>);

@@ -4,7 +4,8 @@ use std::sync::mpsc::sync_channel;
 use std::thread;
 
 use actix::Recipient;
-use paxos_core::{LocalMessage, Manifest, Restored, Slot, SnapshotSchedule, Value};
+use paxos_core::internal::{Manifest, Restored, SnapshotSchedule};
+use paxos_core::{LocalMessage, Slot, Value};
 
 use super::NodeStore;
 use crate::actors::snapshot_store::creation::LiveState;

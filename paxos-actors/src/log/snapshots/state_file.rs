@@ -4,8 +4,8 @@
 use std::io::{self, BufWriter, Read, Seek, SeekFrom, Write};
 
 use parking_lot::Mutex;
-use paxos_core::internal::SnapshotSource;
-use paxos_core::{Manifest, Slot};
+use paxos_core::Slot;
+use paxos_core::internal::{Manifest, SnapshotSource};
 
 use super::{SnapshotError, Snapshots, UNFINISHED};
 use crate::log::disk::DiskError;
@@ -248,10 +248,10 @@ impl Write for FileFiller<'_> {
 
 #[cfg(test)]
 mod tests {
-    use paxos_core::ClusterId;
+    use paxos_core::internal::ClusterId;
 
     use super::*;
-    use crate::log::MemoryDisk;
+    use crate::log::memory::MemoryDisk;
 
     fn snapshots() -> Mutex<Snapshots> {
         Snapshots::open(Box::new(MemoryDisk::new().shared()), ClusterId(7), 1).unwrap().into()

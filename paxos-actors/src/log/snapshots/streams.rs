@@ -3,7 +3,8 @@
 use std::io::{self, BufRead, BufReader, BufWriter, Read, Write};
 
 use parking_lot::Mutex;
-use paxos_core::{ClusterId, Manifest, Slot};
+use paxos_core::Slot;
+use paxos_core::internal::{ClusterId, Manifest};
 
 use super::{SnapshotError, Snapshots, UNFINISHED};
 use crate::log::disk::{Disk, DiskError, DiskOperation};

@@ -5,8 +5,9 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use paxos_core::{ClusterId, NodeId, RestoreError, RoleKind, Slot};
-use paxos_net::client::{Client, ClientError};
+use paxos_core::internal::ClusterId;
+use paxos_core::{NodeId, RestoreError, RoleKind, Slot};
+use paxos_net::{Client, ClientError};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout_at};
 

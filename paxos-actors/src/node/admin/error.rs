@@ -1,6 +1,6 @@
 //! Why a change of the members or a backup has failed.
 
-use paxos_core::membership::MembershipError;
+use paxos_core::internal::MembershipError;
 use paxos_net::ClientError;
 use thiserror::Error;
 

@@ -1,6 +1,6 @@
 //! The file that describes a backup.
 
-use paxos_core::ClusterId;
+use paxos_core::internal::ClusterId;
 use serde::{Deserialize, Serialize};
 
 /// The description of a backup.

@@ -5,12 +5,13 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{fmt, fs};
 
-use paxos_core::membership::MembershipError;
-use paxos_core::{MemberRole, Membership, NodeId, Quorums, Slot};
-use paxos_net::internal::{Discovery, PeerAnswer, add_member_addresses, measured_timeout};
-use paxos_net::protocol::MembersReport;
-use paxos_net::wire::PeerList;
-use paxos_net::{Authority, Client, ClientConfig, ClientError, Credentials, Network};
+use paxos_core::internal::{MembershipError, Quorums};
+use paxos_core::{MemberRole, Membership, NodeId, Slot};
+use paxos_net::internal::{
+    Authority, Discovery, MembersReport, Network, PeerAnswer, add_member_addresses,
+    measured_timeout,
+};
+use paxos_net::{Client, ClientConfig, ClientError, Credentials, PeerList};
 use tokio::time::{Instant, sleep};
 
 use super::error::{AdminAdvice, AdminError};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use paxos_core::encoding::marks::printable;
+use paxos_core::internal::printable;
 use paxos_core::{NodeId, RoleKind, Slot};
 use paxos_net::Client;
 use paxos_net::internal::measured_timeout;

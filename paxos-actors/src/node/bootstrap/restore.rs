@@ -5,10 +5,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use bytes::Bytes;
-use paxos_core::service::replica::service_of_snapshot;
-use paxos_core::{
-    Configurations, Context, Membership, Record, Replica, RestoreError, Slot, StateMachine,
-};
+use paxos_core::internal::{Record, Replica, service_of_snapshot};
+use paxos_core::{Configurations, Context, Membership, RestoreError, Slot, StateMachine};
 
 use super::{ExtendedInitOptions, InitError, InitOptions, create, plan};
 use crate::config::cluster_file::ClusterFile;

@@ -2,11 +2,9 @@
 
 use std::path::PathBuf;
 
-use paxos_core::ClusterId;
-use paxos_net::HostName;
-use paxos_net::internal::FURTHER_NAMES_MAX;
-use paxos_net::pki::{ClusterSecret, VariableError, Variables};
-use paxos_net::wire::PeerList;
+use paxos_core::internal::ClusterId;
+use paxos_net::internal::{FURTHER_NAMES_MAX, HostName};
+use paxos_net::{ClusterSecret, PeerList, VariableError, Variables};
 
 use crate::config::host_variables::HostVariables;
 use crate::node::bootstrap::Preset;
@@ -36,7 +34,7 @@ pub struct PeerConfig {
     /// Up to 100 further names by which HTTPS clients call this node. Variable: `PAXOS_NAMES`.
     pub names: Vec<HostName>,
     /// Settings in TOML: the tables of a cluster file, the keys of
-    /// [`NodeSettings`](crate::NodeSettings), and for a founding `lease`, `phase1` and `phase2`.
+    /// [`NodeSettings`](crate::config::NodeSettings), and for a founding `lease`, `phase1` and `phase2`.
     /// Variable: `PAXOS_SETTINGS`.
     pub settings: String,
     /// The defaults of the service. `settings` take precedence.

@@ -4,11 +4,10 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use paxos_core::internal::{formed_membership, is_forming};
-use paxos_core::{Life, Membership, MembershipStatus, NodeId, Slot};
-use paxos_net::endpoint::EndpointCertificate;
-use paxos_net::internal::{Discovery, PeerAnswer};
-use paxos_net::{AddressSource, Client, ClientConfig};
+use paxos_core::internal::{Life, MembershipStatus, formed_membership, is_forming};
+use paxos_core::{Membership, NodeId, Slot};
+use paxos_net::internal::{AddressSource, Discovery, EndpointCertificate, PeerAnswer};
+use paxos_net::{Client, ClientConfig};
 use tokio::time::sleep;
 
 use super::LOG_TARGET;

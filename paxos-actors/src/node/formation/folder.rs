@@ -6,7 +6,7 @@ use std::io::Read;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-use paxos_core::ClusterId;
+use paxos_core::internal::ClusterId;
 use paxos_net::internal::{KEY_PATTERNS, SecretAuthority, keep_out_of_git};
 
 use super::founding::STAGING;

@@ -7,12 +7,12 @@ use std::io;
 use std::thread;
 use std::time::Duration;
 
-use paxos_core::internal::{FoundingRounds, founding_membership};
-use paxos_core::{ClusterId, Membership};
+use paxos_core::Membership;
+use paxos_core::internal::{ClusterId, FoundingRounds, founding_membership};
+use paxos_net::VariableError;
 use paxos_net::internal::{
     Discovery, FormationTerms, FoundingOrder, IncomingOrder, OrderAnswer, describe_silence,
 };
-use paxos_net::pki::VariableError;
 use tokio::sync::oneshot;
 
 use super::LOG_TARGET;

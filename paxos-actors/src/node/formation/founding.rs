@@ -7,8 +7,8 @@ use std::fs::{self, File};
 use std::io::{self, SeekFrom, Write};
 use std::path::Path;
 
-use paxos_core::FrameworkVersion;
-use paxos_core::{ClusterId, MemberRole, NodeId, StateMachine};
+use paxos_core::internal::ClusterId;
+use paxos_core::{FrameworkVersion, MemberRole, NodeId, StateMachine};
 
 use crate::config::start_error::StartError;
 use crate::database::Opener;

@@ -6,12 +6,13 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use paxos_core::{ClusterId, Membership, NodeId};
-use paxos_net::identity::ANY_CLUSTER;
-use paxos_net::internal::{FormationTerms, SecretAuthority, derive_authority};
-use paxos_net::pki::VariableError;
-use paxos_net::wire::{PeerDetails, PeerList};
-use paxos_net::{Credentials, HostName, Identity, Network};
+use paxos_core::internal::ClusterId;
+use paxos_core::{Membership, NodeId};
+use paxos_net::internal::{
+    ANY_CLUSTER, FormationTerms, HostName, Identity, Network, PeerDetails, SecretAuthority,
+    derive_authority,
+};
+use paxos_net::{Credentials, PeerList, VariableError};
 use tokio::time::sleep;
 
 use super::LOG_TARGET;

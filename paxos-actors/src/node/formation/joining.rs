@@ -5,8 +5,7 @@ use std::collections::BTreeSet;
 use paxos_core::internal::is_forming;
 use paxos_core::{Membership, NodeId};
 use paxos_net::internal::{FoundMember, MemberDial, PeerAnswer, PeerAnswers};
-use paxos_net::wire::PeerList;
-use paxos_net::{Client, ClientConfig};
+use paxos_net::{Client, ClientConfig, PeerList};
 
 use super::host::PeerHost;
 use crate::config::start_error::StartError;
@@ -124,7 +123,7 @@ async fn is_lost_founder(client: &Client, node: NodeId) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use paxos_core::ClusterId;
+    use paxos_core::internal::ClusterId;
 
     use super::*;
 

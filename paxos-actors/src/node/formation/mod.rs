@@ -6,8 +6,8 @@
 //!
 //! Invariant: only the founder formats a first life. Every other directory comes from a rejoin.
 
-mod command;
-mod config;
+pub(crate) mod command;
+pub(crate) mod config;
 mod duties;
 mod folder;
 mod founder;
@@ -20,10 +20,11 @@ mod waiting;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use paxos_core::{ClusterId, NodeId};
+use paxos_core::NodeId;
+use paxos_core::internal::ClusterId;
 use paxos_net::Credentials;
 
-pub use self::command::{FoundedCluster, FoundingCommand, FoundingError};
+pub use self::command::FoundingError;
 pub use self::config::PeerConfig;
 pub(super) use self::duties::start_duties;
 use self::folder::FolderContent;

@@ -4,9 +4,9 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use paxos_core::format_duration;
+use paxos_core::internal::format_duration;
+use paxos_net::PeerList;
 use paxos_net::internal::{FormationTerms, PeerAnswer, WaitingPeer};
-use paxos_net::wire::PeerList;
 
 /// The most by which the clock of a host may differ from that of the command. The first slot and
 /// the first date of the cluster come from those clocks, and neither ever goes back.
@@ -96,7 +96,8 @@ pub(super) fn check_clock(
 mod tests {
     use std::collections::BTreeMap;
 
-    use paxos_core::{ClusterId, NodeId};
+    use paxos_core::NodeId;
+    use paxos_core::internal::ClusterId;
     use paxos_net::internal::{FoundMember, FoundingStance};
 
     use super::*;

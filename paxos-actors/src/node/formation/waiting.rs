@@ -6,13 +6,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use paxos_core::{ClusterId, NodeId};
-use paxos_net::Credentials;
+use paxos_core::NodeId;
+use paxos_core::internal::ClusterId;
 use paxos_net::internal::{
     ClusterSearch, Discovery, FoundMember, FoundingStance, IncomingOrder, MemberDials, PeerAnswer,
     PeerAnswers, SeveralClusters, WaitingEndpoint, WaitingPeer, describe_silence,
 };
-use paxos_net::wire::PeerList;
+use paxos_net::{Credentials, PeerList};
 use tokio::time::sleep;
 
 use super::host::{PeerHost, addresses_of};

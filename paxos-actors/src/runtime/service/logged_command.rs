@@ -2,10 +2,7 @@
 
 use std::fmt;
 
-use paxos_core::encoding::marks;
-use paxos_core::internal::command_variants;
-use paxos_core::service::batch::Commands;
-use paxos_core::service::values::decode_request;
+use paxos_core::internal::{Commands, command_variants, decode_request, marks};
 use paxos_core::{StateMachine, Value};
 use serde::Serialize;
 

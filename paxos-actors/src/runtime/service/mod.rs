@@ -1,28 +1,26 @@
 //! A service without its types, so that the actors are compiled once and not for each service.
 
 pub(crate) mod current_call;
-mod logged_command;
+pub(crate) mod logged_command;
 pub(crate) mod panics;
 pub(crate) mod pipe;
 mod timed;
-mod watch;
+pub(crate) mod watch;
 
 use std::any::Any;
 use std::thread;
 use std::time::Duration;
 
 use bytes::Bytes;
-use paxos_core::encoding::marks;
+use paxos_core::internal;
 use paxos_core::internal::{
-    self, CommandPlace, CommandVariants, DropHistory, OverdueTimer, SnapshotEncoder, SnapshotSource,
+    Applied, CommandPlace, CommandVariants, DropHistory, KeyLimits, KeyUsage, Lineage, LogDigest,
+    OverdueTimer, Replica, ReplicaSummary, Restored, ServiceTypes, SnapshotEncoder, SnapshotSource,
+    StateDigest, Undecodable, decode_request, marks, service_of_snapshot,
 };
-use paxos_core::service::replica::service_of_snapshot;
-use paxos_core::service::values::decode_request;
-use paxos_core::upkeep::ReplicaSummary;
 use paxos_core::{
-    Access, Applied, Configurations, FrameworkVersion, KeyLimits, KeyUsage, Lineage, LocalMessage,
-    LogDigest, Rejection, Replica, RestoreError, Restored, ServiceTypes, Slot, StateDigest,
-    StateMachine, Time, TopicFilter, Undecodable, Value,
+    Access, Configurations, FrameworkVersion, LocalMessage, Rejection, RestoreError, Slot,
+    StateMachine, Time, TopicFilter, Value,
 };
 
 pub use self::logged_command::LoggedCommand;

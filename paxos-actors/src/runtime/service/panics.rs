@@ -12,9 +12,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Once, OnceLock};
 
 use bytes::Bytes;
-use paxos_core::encoding::marks;
+use paxos_core::internal::marks;
 use paxos_core::{Slot, StateMachine, Value};
-use paxos_net::is_admin;
+use paxos_net::internal::is_admin;
 use thiserror::Error;
 
 use crate::database::is_of_disk;

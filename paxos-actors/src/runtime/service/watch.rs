@@ -2,8 +2,8 @@
 
 use std::rc::Rc;
 
-use paxos_core::encoding::marks;
-use paxos_core::{Applied, Replica, Slot, StateMachine, Undecodable, Value};
+use paxos_core::internal::{Applied, Replica, Undecodable, marks};
+use paxos_core::{Slot, StateMachine, Value};
 
 use super::logged_command::LoggedCommand;
 use super::panics::{self, HookReport};

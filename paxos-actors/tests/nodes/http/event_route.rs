@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Write};
 use std::net::{SocketAddr, TcpStream};
 
+use paxos_actors::client::TopicFilter;
 use paxos_actors::http::Method;
 use paxos_actors::{
-    Access, AccessContext, Context, Encoding, NodeBuilder, NodeHandle, StateMachine, TopicFilter,
+    Access, AccessContext, Context, Encoding, NodeBuilder, NodeHandle, StateMachine,
 };
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};

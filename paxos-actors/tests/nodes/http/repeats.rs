@@ -10,9 +10,11 @@ use actix_rt::task::JoinHandle;
 use actix_web::web::{Query, post};
 use futures_util::future::join_all;
 use parking_lot::Mutex;
+use paxos_actors::client::{ClientError, ReadLevel};
 use paxos_actors::http::{HttpCallerOf, HttpError, Routes};
-use paxos_actors::{ClientError, IdempotencyKey, ReadLevel, Rejection};
-use paxos_core::{KeyLimitsChange, Random};
+use paxos_actors::service::{IdempotencyKey, Rejection};
+use paxos_core::Random;
+use paxos_core::internal::KeyLimitsChange;
 use serde::Deserialize;
 use tokio::sync::oneshot;
 

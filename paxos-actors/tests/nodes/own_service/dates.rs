@@ -2,9 +2,11 @@
 
 use std::time::Duration;
 
-use paxos_actors::clock::{Clock, RuntimeClock};
-use paxos_actors::{Environment, IdempotencyKey};
-use paxos_core::{Announcer, NodeId, Replica};
+use paxos_actors::driver::Environment;
+use paxos_actors::internal::{Clock, RuntimeClock};
+use paxos_actors::service::IdempotencyKey;
+use paxos_core::NodeId;
+use paxos_core::internal::{Announcer, Replica};
 use tokio::time::Instant;
 
 use super::fixtures::jobs::{Command, Jobs, system_time};

@@ -3,10 +3,8 @@
 use std::collections::{HashMap, HashSet};
 use std::ops::RangeInclusive;
 
-use paxos_core::{
-    Context, DivergenceCheck, Encoding, NodeId, Replica, RestoreError, Slot, SnapshotSchedule,
-    StateMachine,
-};
+use paxos_core::internal::{DivergenceCheck, Replica, SnapshotSchedule};
+use paxos_core::{Context, Encoding, NodeId, RestoreError, Slot, StateMachine};
 use serde::{Deserialize, Serialize};
 
 use super::fixtures::jobs::{Command, Jobs};

@@ -1,6 +1,7 @@
 //! The types of a service change, and nothing converts its data.
 
-use paxos_core::{Context, Encoding, Replica, StateMachine};
+use paxos_core::internal::Replica;
+use paxos_core::{Context, Encoding, StateMachine};
 use serde::{Deserialize, Serialize};
 
 use super::fixtures::{Cluster, Driver, Steps, assert_says};

@@ -1,7 +1,9 @@
 //! A running compact cluster switches to the self-describing encoding. The two programs differ only
 //! in `ENCODING` and `VERSION`.
 
-use paxos_actors::{ClientError, IdempotencyKey, NodeId, StateMachine};
+use paxos_actors::client::ClientError;
+use paxos_actors::service::IdempotencyKey;
+use paxos_actors::{NodeId, StateMachine};
 
 use super::fixtures::board::{
     Board, Command, CompactBoard, DescribedBoard, Note, Query, REMEDY, all_samples, samples,

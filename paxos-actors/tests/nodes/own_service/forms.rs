@@ -1,6 +1,8 @@
 //! `serde_json::Value`, `tag`, `untagged`, `skip_serializing_if` and `flatten`, in both encodings.
 
-use paxos_actors::{ClientError, NodeId, Position, ReadLevel, TopicFilter, Watched, Watcher};
+use paxos_actors::NodeId;
+use paxos_actors::client::{ClientError, ReadLevel, TopicFilter, Watched, Watcher};
+use paxos_actors::service::Position;
 
 use super::fixtures::board::{
     Command, CompactBoard, DescribedBoard, Note, Query, REMEDY, all_samples, samples,

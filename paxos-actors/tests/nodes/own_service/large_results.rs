@@ -6,13 +6,14 @@ use std::net::SocketAddr;
 
 use actix_web::HttpResponse;
 use actix_web::web::{Path, get, post};
-use paxos_actors::http::{self, HttpCaller, HttpError, Routes};
-use paxos_actors::{
-    Client, ClientError, Context, Position, ReadLevel, StateMachine, TopicFilter, Watched, Watcher,
-};
+use paxos_actors::client::{ClientError, ReadLevel, TopicFilter, Watched, Watcher};
+use paxos_actors::http;
+use paxos_actors::http::{HttpCaller, HttpError, Routes};
+use paxos_actors::service::Position;
+use paxos_actors::{Client, Context, StateMachine};
 use paxos_core::IdempotencyKey;
-use paxos_core::service::limits::RESULT_MAX;
-use paxos_net::frame::PEER_FRAME_MAX;
+use paxos_core::internal::RESULT_MAX;
+use paxos_net::internal::PEER_FRAME_MAX;
 use serde::{Deserialize, Serialize};
 use tokio::task::spawn_blocking;
 

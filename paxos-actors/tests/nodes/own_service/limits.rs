@@ -1,7 +1,8 @@
 //! Requests that are nested too deeply.
 
 use bytes::Bytes;
-use paxos_actors::{Encoding, ReadLevel};
+use paxos_actors::Encoding;
+use paxos_actors::client::ReadLevel;
 use serde::Serialize;
 
 use super::fixtures::board::{self, DescribedBoard, Note};
@@ -36,7 +37,8 @@ async fn a_deeply_nested_request_is_refused_by_a_stated_limit_before_it_is_propo
     let typed = client.execute_as::<DescribedBoard>(&board::Command::Post(nested(300))).await;
     assert_says(typed.unwrap_err(), &["256 levels"]);
 
-    let replica = paxos_core::Replica::<DescribedBoard>::restore(&cluster.backup().await).unwrap();
+    let replica =
+        paxos_core::internal::Replica::<DescribedBoard>::restore(&cluster.backup().await).unwrap();
     assert!(replica.log_bytes().unwrap() < 20_000, "the log contains a deep command");
     assert_eq!(cluster.read::<DescribedBoard>(1, board::Query::Count).await, Note::Number(1));
     cluster.stop_all().await;

@@ -6,8 +6,9 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use paxos_actors::{NodeId, NodeStep, Observer};
-use paxos_core::Record;
+use paxos_actors::NodeId;
+use paxos_actors::driver::{NodeStep, Observer};
+use paxos_core::internal::Record;
 
 use super::fixtures::jobs::{Command, Jobs, Query};
 use super::fixtures::{Cluster, assert_says};
@@ -44,7 +45,7 @@ async fn a_restarted_peer_refuses_the_old_disk_and_stops_at_the_fork() {
     let synced = Arc::new(AtomicU64::new(0));
     let observer = observe_node_3(synced.clone());
     let observe =
-        move |node: &mut paxos_actors::Environment| node.observer = Some(observer.clone());
+        move |node: &mut paxos_actors::driver::Environment| node.observer = Some(observer.clone());
     cluster.start_with::<Jobs>(1, &observe).await.unwrap();
     cluster.start::<Jobs>(3).await.unwrap();
     cluster.run::<Jobs>(1, Command::Add).await;

@@ -3,7 +3,7 @@
 use std::fs;
 use std::sync::atomic::Ordering;
 
-use paxos_actors::ReadLevel;
+use paxos_actors::client::ReadLevel;
 use paxos_net::Symptom;
 
 use super::fixtures::jobs::{Command, FIRST_STARTED_CALLS, Jobs, Query, UNBLOCKED};

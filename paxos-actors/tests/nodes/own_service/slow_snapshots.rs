@@ -5,11 +5,10 @@ use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
 use actix_web::web::get;
+use paxos_actors::client::{ClientError, ReadLevel};
+use paxos_actors::election::ElectionPolicy;
 use paxos_actors::http::{HttpCaller, HttpError, Routes};
-use paxos_actors::{
-    Access, AccessContext, ClientError, Context, ElectionPolicy, NodeId, ReadLevel, StateMachine,
-    Time,
-};
+use paxos_actors::{Access, AccessContext, Context, NodeId, StateMachine, Time};
 use serde::{Deserialize, Serialize, Serializer};
 
 use super::fixtures::web::answer;

@@ -5,8 +5,8 @@ use std::fmt::{self, Debug};
 use std::io::Cursor;
 
 use bytes::Bytes;
-use paxos_core::internal::{SnapshotEncoder, read_snapshot};
-use paxos_core::{Context, Encoding, Replica, RestoreError, StateMachine};
+use paxos_core::internal::{Replica, SnapshotEncoder, read_snapshot};
+use paxos_core::{Context, Encoding, RestoreError, StateMachine};
 use serde::de::{DeserializeOwned, EnumAccess, Error, VariantAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::json;

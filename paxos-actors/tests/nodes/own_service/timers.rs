@@ -4,8 +4,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use paxos_actors::{NodeStep, Observer, ReadLevel};
-use paxos_core::{Operation, Time, Value};
+use paxos_actors::client::ReadLevel;
+use paxos_actors::driver::{NodeStep, Observer};
+use paxos_core::internal::Operation;
+use paxos_core::{Time, Value};
 
 use super::fixtures::jobs::{Command, Jobs, Query, Reply};
 use super::fixtures::{Cluster, DATE, Driver, Steps};
@@ -81,7 +83,7 @@ async fn a_new_leader_keeps_the_time_that_has_passed_since_the_last_command() {
     });
     let mut cluster = Cluster::init::<Jobs>(2);
     let observe =
-        move |node: &mut paxos_actors::Environment| node.observer = Some(observer.clone());
+        move |node: &mut paxos_actors::driver::Environment| node.observer = Some(observer.clone());
     cluster.start_with::<Jobs>(1, &observe).await.unwrap();
     cluster.start::<Jobs>(2).await.unwrap();
     cluster.run::<Jobs>(1, Command::Schedule(HOUR)).await;

@@ -1,8 +1,8 @@
 //! The hook that converts a state when its cluster rises to a new version.
 
 use paxos_actors::{Access, AccessContext, Context, Encoding, StateMachine};
-use paxos_core::encoding::marks;
-use paxos_core::{IdempotencyKey, Operation, Outcome, Replica, Value};
+use paxos_core::internal::{Operation, Outcome, Replica, marks};
+use paxos_core::{IdempotencyKey, Value};
 use paxos_testkit::Local;
 use serde::{Deserialize, Serialize};
 use serde_json::json;

@@ -1,6 +1,8 @@
 //! An upgrade without `introduced_in`, or without the old form of the snapshot.
 
-use paxos_actors::{ClientError, Context, Encoding, Rejection, StateMachine};
+use paxos_actors::client::ClientError;
+use paxos_actors::service::Rejection;
+use paxos_actors::{Context, Encoding, StateMachine};
 use serde::{Deserialize, Serialize};
 
 use crate::support::{Cluster, until};

@@ -2,9 +2,12 @@
 
 use std::fs;
 
-use paxos_actors::log::{self, Directory, Snapshots};
-use paxos_actors::{InitOptions, NodeId, StartError};
-use paxos_core::{FrameworkVersion, Slot, VersionEnvelope};
+use paxos_actors::NodeId;
+use paxos_actors::config::StartError;
+use paxos_actors::internal::{Directory, Snapshots, format};
+use paxos_actors::node::bootstrap::InitOptions;
+use paxos_core::internal::VersionEnvelope;
+use paxos_core::{FrameworkVersion, Slot};
 
 use super::service::{Old as Sum, OldCommand::Add};
 use crate::support::{Cluster, answered, until};
@@ -16,12 +19,8 @@ fn init_in_v1(size: usize, change: fn(&mut InitOptions)) -> Cluster {
         let identity = cluster.config(node).inspect().unwrap().identity().clone();
         let data = cluster.folder(node).join("data");
         fs::remove_dir_all(&data).unwrap();
-        log::format(
-            &mut Directory::create(data).unwrap(),
-            &identity,
-            FrameworkVersion::OLDEST_DATA,
-        )
-        .unwrap();
+        format(&mut Directory::create(data).unwrap(), &identity, FrameworkVersion::OLDEST_DATA)
+            .unwrap();
     }
     cluster
 }

@@ -4,7 +4,8 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use paxos_actors::{Context, Failure, StateMachine};
+use paxos_actors::node::Failure;
+use paxos_actors::{Context, StateMachine};
 use paxos_core::{NodeId, Rejection, RestoreError};
 use paxos_net::{Client, ClientError};
 use serde::{Deserialize, Serialize};

@@ -1,7 +1,8 @@
 //! States that serde can encode and not decode.
 
 use paxos_actors::{Context, NodeId, StateMachine};
-use paxos_core::{Configurations, Membership, Replica, RestoreError, Status};
+use paxos_core::internal::Replica;
+use paxos_core::{Configurations, Membership, RestoreError, Status};
 use paxos_net::Client;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};

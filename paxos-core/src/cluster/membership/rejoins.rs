@@ -38,12 +38,14 @@ impl Reconfigure {
 
 impl Configurations {
     /// The life of a node that is the member in `slot`. One of these memberships must govern it.
+    #[doc(hidden)]
     pub fn life_at(&self, node: NodeId, slot: Slot) -> Life {
         let life = |last: &LastRejoin| if slot < last.from { last.former } else { last.new };
         self.0.rejoins.get(&node).map_or(Life::FIRST, life)
     }
 
     /// The life of a node in the newest membership.
+    #[doc(hidden)]
     pub fn newest_life(&self, node: NodeId) -> Life {
         self.life_at(node, self.newest().0)
     }

@@ -88,6 +88,7 @@ impl fmt::Display for CampaignOrder {
 impl Election {
     /// The same role with this detector instead of that of its policy.
     #[must_use]
+    #[doc(hidden)]
     pub fn with_detector_choice(mut self, choice: DetectorChoice) -> Self {
         let options = &self.options;
         self.detector = match choice {
@@ -106,6 +107,7 @@ impl Election {
 
     /// The same role with this order of campaigns instead of that of its policy.
     #[must_use]
+    #[doc(hidden)]
     pub fn with_campaign_order(mut self, order: CampaignOrder) -> Self {
         if order != self.campaign_order() {
             self.campaign_order = Some(order);

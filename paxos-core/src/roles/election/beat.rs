@@ -24,6 +24,7 @@ impl Election {
     /// The same role for a driver that saves wake-ups. It reports each [`Effect::Beat`],
     /// and sends its heartbeats when one of a near leader arrives.
     #[must_use]
+    #[doc(hidden)]
     pub fn with_beat(mut self) -> Self {
         self.beat = Some(BeatState::default());
         self

@@ -5,19 +5,19 @@
 //! This role also protects lease reads. If it finds that the clock of its node has stopped for some
 //! time, it sends `ClockStopped` to the proposer, which drops its lease.
 
-mod axes;
+pub(crate) mod axes;
 mod beat;
 pub mod detector;
 mod disks;
 mod heartbeats;
-mod options;
+pub(crate) mod options;
 pub mod peers;
 mod placement;
 pub mod successor;
 mod timers;
 mod transfer;
 
-pub use axes::{CampaignOrder, DetectorChoice};
+pub use axes::CampaignOrder;
 pub use options::{ElectionOptions, ElectionPolicy};
 
 use std::fmt::Debug;
@@ -196,7 +196,7 @@ impl Election {
 
     /// The same role for a program that supports this version of the service.
     #[must_use]
-    pub fn with_service_version(mut self, version: u32) -> Self {
+    pub(crate) fn with_service_version(mut self, version: u32) -> Self {
         self.service_version = version;
         self
     }
@@ -215,7 +215,7 @@ impl Election {
     /// The same role, with or without a proposer on the same node. Without one it never campaigns,
     /// even if the membership would allow it. Default: with.
     #[must_use]
-    pub fn beside_proposer(mut self, beside_proposer: bool) -> Self {
+    pub(crate) fn beside_proposer(mut self, beside_proposer: bool) -> Self {
         self.peers.has_proposer = beside_proposer;
         self
     }

@@ -47,6 +47,7 @@ pub enum ElectionPolicy {
 
 impl ElectionPolicy {
     /// Every policy.
+    #[doc(hidden)]
     pub const ALL: [ElectionPolicy; 4] = [
         ElectionPolicy::Heartbeat,
         ElectionPolicy::Phi,
@@ -55,11 +56,13 @@ impl ElectionPolicy {
     ];
 
     /// The policies that work without a program outside the node.
+    #[doc(hidden)]
     pub fn built_in() -> impl Iterator<Item = ElectionPolicy> {
         Self::ALL.into_iter().filter(|policy| *policy != ElectionPolicy::External)
     }
 
     /// Its name for people. No detector has the same one.
+    #[doc(hidden)]
     pub fn full_name(self) -> &'static str {
         match self {
             ElectionPolicy::Heartbeat => "heartbeat-random",
@@ -87,7 +90,7 @@ impl fmt::Display for ElectionPolicy {
 }
 
 /// The policy of elections and its timeouts: the section `[election]` of a cluster file. On slow
-/// links, [`Measurements`](crate::Measurements) raise the timeouts.
+/// links, [`Measurements`](crate::cluster::measurements::Measurements) raise the timeouts.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct ElectionOptions {

@@ -131,7 +131,7 @@ impl PeerTable {
     ///
     /// The result is also `true` if the clock has not stopped, but the previous heartbeat arrived
     /// late. Such a false alarm costs one `Confirm` round.
-    pub fn clock_stopped(&self, now: Time, from: NodeId, heartbeat: &Heartbeat) -> bool {
+    pub(crate) fn clock_stopped(&self, now: Time, from: NodeId, heartbeat: &Heartbeat) -> bool {
         let Some(last) = self.peers.get(&from) else { return false };
         let same_run = last.mark.0 == heartbeat.incarnation;
         let membership = self.membership();
@@ -158,7 +158,7 @@ impl PeerTable {
 
     /// Records that a peer has trimmed the slots below `below`, and that some of them are missing
     /// here.
-    pub fn record_missing_below(&mut self, below: Slot) {
+    pub(crate) fn record_missing_below(&mut self, below: Slot) {
         self.trimmed = self.trimmed.max(below);
     }
 
@@ -168,7 +168,7 @@ impl PeerTable {
     /// than its window.
     ///
     /// If no such candidate was heard recently, this node may be the only one left that can lead.
-    pub fn lacks_slots_of_another_candidate(&self, now: Time) -> bool {
+    pub(crate) fn lacks_slots_of_another_candidate(&self, now: Time) -> bool {
         let suits = |last_heartbeat: &LastHeartbeat| {
             last_heartbeat.can_lead && last_heartbeat.next >= self.trimmed
         };
@@ -176,12 +176,12 @@ impl PeerTable {
     }
 
     /// Whether a peer can lead: its last heartbeat does not say otherwise.
-    pub fn can_node_lead(&self, node: NodeId) -> bool {
+    pub(crate) fn can_node_lead(&self, node: NodeId) -> bool {
         self.peers.get(&node).is_none_or(|last_heartbeat| last_heartbeat.can_lead)
     }
 
     /// When the last heartbeat of a node arrived.
-    pub fn last_heartbeat(&self, node: NodeId) -> Option<Time> {
+    pub(crate) fn last_heartbeat(&self, node: NodeId) -> Option<Time> {
         self.peers.get(&node).map(|last_heartbeat| last_heartbeat.at)
     }
 
@@ -228,14 +228,14 @@ impl PeerTable {
     }
 
     /// The newest membership and its first slot.
-    pub fn newest_membership(&self) -> &(Slot, Membership) {
+    pub(crate) fn newest_membership(&self) -> &(Slot, Membership) {
         self.configurations.newest()
     }
 
     /// The highest version of the service that the programs of all members support, if the cluster
     /// runs a lower one. `mine` is that of this node. `None` while a member is silent, or
     /// until the newest membership has settled: a removed node with an old program may be needed.
-    pub fn common_service_version(&self, now: Time, mine: u32) -> Option<u32> {
+    pub(crate) fn common_service_version(&self, now: Time, mine: u32) -> Option<u32> {
         let (from, newest) = self.configurations.newest();
         let recent = self.recent(now, |_| true);
         if *from > self.next.min(self.settled)
@@ -256,7 +256,7 @@ impl PeerTable {
 
     /// Whether a phase 1 quorum has no leader, as far as recent heartbeats say. This node is
     /// counted.
-    pub fn quorum_has_no_leader(&self, now: Time) -> bool {
+    pub(crate) fn quorum_has_no_leader(&self, now: Time) -> bool {
         let agreeing = self.recent(now, |last_heartbeat| !last_heartbeat.has_leader);
         self.membership().quorums.is_phase1(&agreeing)
     }

@@ -23,7 +23,7 @@ use crate::protocol::routing::{Envelope, Message};
 use crate::protocol::value::Value;
 use crate::roles::learner::arrivals::ValueArrivals;
 
-/// Limits and timeouts of a learner. On slow links, [`Measurements`](crate::Measurements) raise the
+/// Limits and timeouts of a learner. On slow links, [`Measurements`](crate::cluster::measurements::Measurements) raise the
 /// timeouts and `fill_values`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct LearnerOptions {
@@ -134,6 +134,7 @@ impl PendingSlot {
 
 impl Learner {
     /// Restores a learner from the newest snapshot and the log.
+    #[doc(hidden)]
     pub fn recover(
         me: NodeId,
         options: LearnerOptions,
@@ -183,6 +184,7 @@ impl Learner {
     }
 
     /// The same learner, with or without an acceptor on the same node.
+    #[doc(hidden)]
     pub fn beside_acceptor(mut self, beside_acceptor: bool) -> Self {
         self.options.beside_acceptor = beside_acceptor;
         self
@@ -191,6 +193,7 @@ impl Learner {
     /// The same learner, for a driver that performs [`Effect::ReadLog`] or not. If not, a
     /// peer that lacks trimmed slots always needs a snapshot.
     #[must_use]
+    #[doc(hidden)]
     pub fn with_log_on_disk(self, has_log_on_disk: bool) -> Self {
         Learner { has_log_on_disk, ..self }
     }
@@ -207,16 +210,19 @@ impl Learner {
     }
 
     /// The chosen values from slot `first` on, in order. After a restart the driver applies them.
+    #[doc(hidden)]
     pub fn chosen(&self, first: Slot) -> impl Iterator<Item = (Slot, &Value)> {
         self.chosen.range(first..).map(|(slot, (_, value))| (*slot, value))
     }
 
     /// The memberships from the one that governs `next` to the newest.
+    #[doc(hidden)]
     pub fn configurations(&self) -> &Configurations {
         &self.configurations
     }
 
     /// The progress of this learner, which the other roles need at the start.
+    #[doc(hidden)]
     pub fn advanced(&self) -> LocalMessage {
         LocalMessage::Advanced {
             next: self.next,
@@ -226,6 +232,7 @@ impl Learner {
     }
 
     /// The known memberships, and whether the newest is settled.
+    #[doc(hidden)]
     pub fn membership_status(&self) -> MembershipStatus {
         let configurations = self.configurations.clone();
         let settled = configurations.newest().0 <= self.settled;
@@ -233,6 +240,7 @@ impl Learner {
     }
 
     /// Lets a learner that was recovered without values pass its next slot. The value stays on disk.
+    #[doc(hidden)]
     pub fn pass_logged(&mut self, value: &Value) {
         if let Some(changed) = after_value(&self.configurations, self.next, value) {
             self.configurations = changed;
@@ -242,6 +250,7 @@ impl Learner {
     }
 
     /// The number of chosen values that a learner has not trimmed, including the evicted ones.
+    #[doc(hidden)]
     pub fn untrimmed_slots(&self) -> u64 {
         self.next.0 - self.chosen_from.0
     }

@@ -31,7 +31,7 @@ use crate::roles::proposer::leader_state::{InFlight, LeaderState};
 use crate::roles::proposer::timers::ProposerTimers;
 use crate::roles::proposer::waiting::WaitingProposal;
 
-/// Limits and timeouts of a proposer. On slow links, [`Measurements`](crate::Measurements) raise
+/// Limits and timeouts of a proposer. On slow links, [`Measurements`](crate::cluster::measurements::Measurements) raise
 /// `retransmit` and `quorum_timeout`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct ProposerOptions {
@@ -83,11 +83,11 @@ impl Default for ProposerOptions {
 ///
 /// Invariant: for one slot and one ballot, it proposes only one value.
 ///
-/// Invariant: its promises and its lease come from the [lives](crate::Life) that are members in
+/// Invariant: its promises and its lease come from the [lives](crate::base::life::Life) that are members in
 /// slot `next`. It proposes nothing for a slot in which other lives are members.
 ///
 /// Invariant: after [`Input::AnnouncesDates`], new commands get a slot only after an
-/// [announcement](crate::ClusterEntry::Announce) under the same ballot. If the proposer refuses
+/// [announcement](crate::protocol::entry::ClusterEntry::Announce) under the same ballot. If the proposer refuses
 /// an announcement, commands need another one.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Proposer {
@@ -187,6 +187,7 @@ impl Proposer {
     }
 
     /// The ballot of the current campaign or leadership.
+    #[doc(hidden)]
     pub fn ballot(&self) -> Option<Ballot> {
         self.leadership.as_ref().map(|leadership| leadership.ballot)
     }

@@ -21,6 +21,7 @@ impl Proposer {
     /// clock after the learner has stamped the read. The answer may then take any time: the read
     /// reflects at least the state at the moment of its stamp, and the client sent the read before
     /// that moment.
+    #[doc(hidden)]
     pub fn has_lease(&self, now: Time) -> bool {
         let membership = self.configurations.at(self.next);
         let lease = self.leadership.as_ref().map(|leadership| &leadership.rounds.lease);
@@ -28,6 +29,7 @@ impl Proposer {
     }
 
     /// Whether this leader can answer stamped reads with its lease at `now`.
+    #[doc(hidden)]
     pub fn reads_by_lease(&self, now: Time) -> bool {
         self.may_read() && self.has_lease(now)
     }

@@ -20,7 +20,7 @@ impl Proposer {
     /// to [`empty_batch_interval`](super::ProposerOptions::empty_batch_interval). The time after
     /// the last batch of a leader is lost, and could otherwise be most of a short leadership.
     #[must_use]
-    pub fn with_early_batches(self) -> Self {
+    pub(crate) fn with_early_batches(self) -> Self {
         Proposer { has_early_batches: true, ..self }
     }
 

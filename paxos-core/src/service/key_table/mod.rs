@@ -55,10 +55,6 @@ struct KeyOwner {
 }
 
 impl KeyTable {
-    pub(crate) fn is_empty(&self) -> bool {
-        self.index.is_empty()
-    }
-
     /// The reply to a command that has run before. `None` if the command is new: run it, and store
     /// its reply with [`KeyTable::keep`].
     pub(crate) fn find(

@@ -79,7 +79,7 @@ impl LogCursor {
         self.offsets.date()
     }
 
-    /// See [`LogDigest::values`](crate::LogDigest::values).
+    /// See [`LogDigest::values`](crate::protocol::digests::LogDigest::values).
     pub fn values_hash(&self) -> u64 {
         self.hash
     }

@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 
+use super::Replica;
 use super::recent_batches::RecentBatches;
 use super::snapshot::Snapshot;
 use super::types::{CompactData, LACKS_ENCODING, check_state_layout};
-use super::{Applied, Replica};
 use crate::base::ids::{Ballot, Slot};
 use crate::base::version::FrameworkVersion;
 use crate::cluster::lease_setting::LeaseSetting;
@@ -17,7 +17,6 @@ use crate::encoding::survey::ContentHash;
 use crate::encoding::{Encoding, compact, marks};
 use crate::protocol::lineage::Lineage;
 use crate::protocol::value::Value;
-use crate::service::batch::Undecodable;
 use crate::service::default_methods;
 use crate::service::drop_history::DropHistory;
 use crate::service::state_machine::{RestoreError, StateMachine};
@@ -75,44 +74,18 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
-    /// Makes the next snapshot: applies `values` to the previous one, or to an empty state without
-    /// one. Skips values that it contains already. Also returns the first slot after the snapshot.
-    ///
-    /// # Errors
-    /// [`RestoreError`] if the previous snapshot is invalid, if slots between it and the values are
-    /// missing, or if a value cannot be decoded.
-    pub fn next_snapshot(
-        previous: Option<Vec<u8>>,
-        genesis: Configurations,
-        values: &[(Slot, Value)],
-        apply: impl FnMut(&mut Self, Slot, &Value) -> Result<Applied, Undecodable>,
-    ) -> Result<(Slot, Bytes), RestoreError> {
-        let mut replica = Self::from_snapshot(previous.as_deref(), genesis)?;
-        drop(previous);
-        replica.apply_missing_with(values, apply)?;
-        Ok((replica.next, replica.into_snapshot()))
-    }
-
     /// Applies those of the values that are not applied yet.
     ///
     /// # Errors
     /// [`RestoreError`] if slots before the values are missing, or if a value cannot be decoded.
     pub fn apply_missing(&mut self, values: &[(Slot, Value)]) -> Result<(), RestoreError> {
-        self.apply_missing_with(values, Self::apply)
-    }
-
-    fn apply_missing_with(
-        &mut self,
-        values: &[(Slot, Value)],
-        mut apply: impl FnMut(&mut Self, Slot, &Value) -> Result<Applied, Undecodable>,
-    ) -> Result<(), RestoreError> {
         for (slot, value) in values {
             if *slot > self.next {
                 let next = self.next;
                 return Err(RestoreError(format!("it ends before slot {next}, not before {slot}")));
             }
             if *slot == self.next {
-                apply(self, *slot, value).map_err(|error| RestoreError(error.to_string()))?;
+                self.apply(*slot, value).map_err(|error| RestoreError(error.to_string()))?;
             }
         }
         Ok(())

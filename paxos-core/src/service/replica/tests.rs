@@ -1,3 +1,4 @@
+use super::snapshot::snapshot_for_new_cluster;
 use super::*;
 use crate::RestoreError;
 use crate::base::ids::IdempotencyKey;
@@ -134,7 +135,8 @@ fn keys_from_before_and_after_the_switch_run_once_for_the_lifetime_that_is_set()
         batch(at, keys.iter().map(operation).collect())
     };
     let lifetime = 2 * KEY_LIFETIME;
-    let change = crate::KeyLimitsChange { lifetime: Some(lifetime), bytes: None };
+    let change =
+        crate::protocol::key_limits::KeyLimitsChange { lifetime: Some(lifetime), bytes: None };
     let mut replica = new();
     for (value, sum) in [
         (add_once(1, &["old"]), 1),
@@ -267,8 +269,9 @@ fn next_snapshot(
     previous: Option<&[u8]>,
     values: &[(Slot, Value)],
 ) -> Result<(Slot, Bytes), RestoreError> {
-    let previous = previous.map(<[u8]>::to_vec);
-    Replica::<Sum>::next_snapshot(previous, genesis(), values, Replica::apply)
+    let mut replica = Replica::<Sum>::from_snapshot(previous, genesis())?;
+    replica.apply_missing(values)?;
+    Ok((replica.next(), replica.snapshot()))
 }
 
 #[test]
@@ -329,21 +332,4 @@ proptest::proptest! {
             }
         }
     }
-}
-
-#[test]
-fn a_slot_in_which_sessions_or_many_keys_may_expire_runs_more_than_its_commands() {
-    let is_short_after = |replica: &Replica<Sum>, time| {
-        replica.runs_only_commands(&batch(Time(1).after(time).0, Vec::new()))
-    };
-    let mut replica = new();
-    replica.apply(Slot(1), &batch(1, vec![Operation::Open])).unwrap();
-    assert!(is_short_after(&replica, 2 * SMALL_TIME_STEP));
-    assert!(!is_short_after(&replica, genesis().at(Slot(1)).sessions.idle));
-
-    let key = IdempotencyKey::new("k1", b"add 5");
-    let command = encode(&5u64);
-    replica.apply(Slot(2), &batch(1, vec![Operation::RunOnce { key, command }])).unwrap();
-    assert!(is_short_after(&replica, SMALL_TIME_STEP));
-    assert!(!is_short_after(&replica, 2 * SMALL_TIME_STEP));
 }

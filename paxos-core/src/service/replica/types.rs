@@ -67,7 +67,7 @@ impl<S: StateMachine> Replica<S> {
     }
 
     /// The encodings that this program accepts from clients.
-    pub fn accepted_encodings(&self) -> AcceptedEncodings {
+    pub(crate) fn accepted_encodings(&self) -> AcceptedEncodings {
         AcceptedEncodings {
             compact: !self.compact.refuses_clients,
             self_describing_from: self.self_describing_from(),

@@ -2,10 +2,10 @@
 
 use paxos_core::internal::GateDecision::{Run, RunWatched, Wait};
 use paxos_core::internal::{
-    CommandPlace, DropEntry, DropGate, DropLedger, DropMessage, DropOutput, FoundNote,
-    GateDecision, GateOptions, SlotHold, SlotNote,
+    ClusterEntry, CommandPlace, DropEntry, DropGate, DropLedger, DropMessage, DropOutput,
+    FoundNote, GateDecision, GateOptions, Life, SlotHold, SlotNote,
 };
-use paxos_core::{ClusterEntry, FrameworkVersion, Life, NodeId, Slot, Value};
+use paxos_core::{FrameworkVersion, NodeId, Slot, Value};
 
 use super::{place, second, verdict};
 use crate::support::genesis;

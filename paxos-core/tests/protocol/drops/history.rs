@@ -1,12 +1,10 @@
 //! How a replica leaves out a dropped command, and answers its repeats.
 
-use paxos_core::encoding::marks;
-use paxos_core::service::batch::{Commands, Entry};
-use paxos_core::service::replica::snapshot_for_new_cluster;
-use paxos_core::{
-    Applied, ClusterEntry, FrameworkVersion, IdempotencyKey, NodeId, Operation, Origin, Outcome,
-    Replica, SessionId, Slot, Value,
+use paxos_core::internal::{
+    Applied, ClusterEntry, Commands, Entry, Operation, Origin, Outcome, Replica, marks,
+    snapshot_for_new_cluster,
 };
+use paxos_core::{FrameworkVersion, IdempotencyKey, NodeId, SessionId, Slot, Value};
 
 use super::{place, second, verdict};
 use crate::sum::Sum;

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use paxos_core::internal::{DropEntry, DropMessage, DropOutput, DropStatus, SlotWait};
-use paxos_core::upkeep::{Readings, UpkeepEffect, UpkeepInput, UpkeepOptions};
-use paxos_core::{
-    Ballot, ClusterEntry, DiskCondition, DivergenceCheck, LeaderChange, LinkMeasurement,
-    LocalMessage, MembershipStatus, NodeId, Proposal, Replica, Slot, Time, Upkeep, UpkeepMessage,
+use paxos_core::internal::{
+    ClusterEntry, DiskCondition, DivergenceCheck, DropEntry, DropMessage, DropOutput, DropStatus,
+    LinkMeasurement, MembershipStatus, Readings, Replica, SlotWait, Upkeep, UpkeepEffect,
+    UpkeepInput, UpkeepMessage, UpkeepOptions,
 };
+use paxos_core::{Ballot, LeaderChange, LocalMessage, NodeId, Proposal, Slot, Time};
 
 use super::verdict;
 use crate::sum::Sum;

@@ -3,9 +3,8 @@
 use std::time::Duration;
 
 use paxos_core::ElectionPolicy::{External, Fixed};
-use paxos_core::{
-    Ballot, DiskCondition, LearnerMessage, LocalMessage, Message, NodeId, Proposal, Slot, Time,
-};
+use paxos_core::internal::DiskCondition;
+use paxos_core::{Ballot, LearnerMessage, LocalMessage, Message, NodeId, Proposal, Slot, Time};
 
 use super::node::{ME, Node, change};
 use super::search::{ANY_TIME, Situation, Step};

@@ -5,12 +5,14 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
+use paxos_core::internal::{
+    AcceptorOptions, ElectionMessage, ElectionPhase, Heartbeat, Origin, Reconfigure, Record,
+    SnapshotMessage, SnapshotSync, SnapshotSyncOptions,
+};
 use paxos_core::{
-    Acceptor, AcceptorMessage, AcceptorOptions, Ballot, Configurations, Effect, Election,
-    ElectionMessage, ElectionOptions, ElectionPhase, ElectionPolicy, Envelope, Heartbeat, Input,
-    Learner, LocalMessage, Membership, Message, NodeId, Origin, Proposal, Proposer,
-    ProposerOptions, ReadLevel, Reconfigure, Record, Role, RoleKind, Slot, SnapshotMessage,
-    SnapshotSync, SnapshotSyncOptions, Status, Time, Value, receivers,
+    Acceptor, AcceptorMessage, Ballot, Configurations, Effect, Election, ElectionOptions,
+    ElectionPolicy, Envelope, Input, Learner, LocalMessage, Membership, Message, NodeId, Proposal,
+    Proposer, ProposerOptions, ReadLevel, Role, RoleKind, Slot, Status, Time, Value, receivers,
 };
 
 use crate::support::voters;

@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use paxos_core::ElectionPolicy::{External, Fixed};
+use paxos_core::internal::{Manifest, Reconfigure, Restored, SnapshotMessage};
 use paxos_core::{
-    Ballot, LearnerMessage, LocalMessage, Manifest, MemberRole, Message, NodeId, Reconfigure,
-    Restored, Role, RoleKind, Slot, SnapshotMessage, Time, Value,
+    Ballot, LearnerMessage, LocalMessage, MemberRole, Message, NodeId, Role, RoleKind, Slot, Time,
+    Value,
 };
 
 use super::node::{Node, change, genesis};

@@ -1,8 +1,9 @@
 //! Scenarios B: which values a new leader adopts, under which ballot, and which votes count.
 
+use paxos_core::internal::{Promise, Quorums};
 use paxos_core::{
     AcceptorMessage, Ballot, Configurations, Input, Learner, LearnerMessage, Membership, Message,
-    NodeId, Promise, ProposerMessage, Quorums, Random, Role, Slot, Time, Value,
+    NodeId, ProposerMessage, Random, Role, Slot, Time, Value,
 };
 
 use super::cluster::{Cluster, TicketState};

@@ -1,12 +1,14 @@
 //! Scenarios with clients: commands arrive complete and run once.
 
 use bytes::Bytes;
-use paxos_core::roles::acceptor::AcceptorReply;
-use paxos_core::service::batch::{BATCH_MAX, COMMAND_MAX, Commands, Entry};
+use paxos_core::internal::{
+    AcceptorOptions, AcceptorReply, BATCH_MAX, Commands, Entry, Operation, Origin, Outcome, Record,
+    Recovered, Replica,
+};
+use paxos_core::service::batch::COMMAND_MAX;
 use paxos_core::{
-    Acceptor, AcceptorMessage, AcceptorOptions, Ballot, Configurations, Membership, NodeId,
-    Operation, Origin, Outcome, Record, Recovered, Rejection, Replica, SessionId, SessionLimits,
-    Slot, Time,
+    Acceptor, AcceptorMessage, Ballot, Configurations, Membership, NodeId, Rejection, SessionId,
+    SessionLimits, Slot, Time,
 };
 
 use crate::sum::Sum;

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use paxos_core::internal::{ElectionMessage, Heartbeat};
 use paxos_core::{
-    Ballot, ElectionMessage, ElectionPolicy, Heartbeat, Message, NodeId, ProposerMessage,
-    ProposerOptions, Slot, Time,
+    Ballot, ElectionPolicy, Message, NodeId, ProposerMessage, ProposerOptions, Slot, Time,
 };
 
 use super::cluster::Cluster;

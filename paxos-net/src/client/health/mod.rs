@@ -2,14 +2,13 @@
 
 pub(crate) mod backups;
 mod node;
-mod survival;
+pub(crate) mod survival;
 #[cfg(test)]
 mod tests;
 
 use std::collections::BTreeMap;
 
-use paxos_core::membership::Shortfall;
-use paxos_core::roles::election::peers::MAX_LAG;
+use paxos_core::internal::{MAX_LAG, Shortfall};
 use paxos_core::{Membership, NodeId, RoleKind};
 
 use super::cluster_status::{ClusterStatus, NodeState};
@@ -19,8 +18,6 @@ use crate::wire::drops::{DroppedCommand, DroppedCommands};
 use crate::wire::finding::{HealthFinding, Severity, Symptom};
 use crate::wire::protocol::status::NodeStatus;
 use crate::wire::protocol::{LinkReport, MembersReport, Unavailable};
-
-pub use self::survival::{StopRisk, shortfall_of_running};
 
 /// A dropped command is a finding for this many milliseconds.
 const DROP_REPORTED_MS: u64 = 24 * 3600 * 1000;

@@ -3,8 +3,7 @@
 use std::time::SystemTime;
 
 use paxos_core::Status;
-use paxos_core::encoding::marks::printable;
-use paxos_core::upkeep::UpkeepStatus;
+use paxos_core::internal::{UpkeepStatus, printable};
 
 use crate::wire::finding::{HealthFinding, Severity, Symptom};
 use crate::wire::protocol::Unavailable;
@@ -15,6 +14,7 @@ const WRITE_US_MAX: u64 = 50_000;
 
 impl HealthFinding {
     /// The findings about a node of any release, the most severe first.
+    #[doc(hidden)]
     pub fn of_node(report: &NodeStatus) -> Vec<Self> {
         let node = Some(report.node);
         let own =

@@ -1,7 +1,6 @@
 //! Which nodes a cluster can lose.
 
-use paxos_core::internal::{ClusterEvidence, NodeCondition};
-use paxos_core::membership::Shortfall;
+use paxos_core::internal::{ClusterEvidence, NodeCondition, Shortfall};
 use paxos_core::{MemberRole, Membership, NodeId, RoleKind};
 use thiserror::Error;
 

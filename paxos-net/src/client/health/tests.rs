@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use paxos_core::MemberRole::{self, Learner, ReadReplica, Voter, Witness};
-use paxos_core::upkeep::UpkeepStatus;
-use paxos_core::{Ballot, HostedRoles, Life, Member, Quorums, Slot, Status};
+use paxos_core::MemberRole::{Learner, ReadReplica, Voter, Witness};
+use paxos_core::internal::{HostedRoles, Life, Quorums, UpkeepStatus};
+use paxos_core::{Ballot, Member, MemberRole, Slot, Status};
 
 use super::*;
 use crate::pki::credentials::CertificateReport;

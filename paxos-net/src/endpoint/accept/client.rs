@@ -3,8 +3,9 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use paxos_core::internal::Operation;
 use paxos_core::service::batch::COMMAND_MAX;
-use paxos_core::{FrameworkVersion, IdempotencyKey, Operation, Rejection};
+use paxos_core::{FrameworkVersion, IdempotencyKey, Rejection};
 use quinn::{Connection, ConnectionError, SendStream};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};

@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use bytes::Bytes;
-use paxos_core::{FrameworkVersion, Message, NodeId, RunAncestry, UpkeepMessage, VersionEnvelope};
+use paxos_core::internal::{RunAncestry, UpkeepMessage, VersionEnvelope};
+use paxos_core::{FrameworkVersion, Message, NodeId};
 use quinn::{Connection, RecvStream, SendStream};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use paxos_core::{LinkMeasurement, Measurements};
+use paxos_core::internal::{LinkMeasurement, Measurements};
 use quinn::{Connection, ConnectionStats};
 use tokio::time::Instant;
 

@@ -7,9 +7,8 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use paxos_core::{
-    AcceptorMessage, Ballot, LearnerMessage, Message, ProposerMessage, Slot, SnapshotMessage,
-};
+use paxos_core::internal::SnapshotMessage;
+use paxos_core::{AcceptorMessage, Ballot, LearnerMessage, Message, ProposerMessage, Slot};
 use rustc_hash::FxHashSet;
 use tokio::time::Instant;
 
@@ -147,7 +146,7 @@ mod tests {
 
     #[test]
     fn the_first_chunk_is_no_copy_of_the_request_to_wait_for_it() {
-        let snapshot = paxos_core::Manifest::unexported(Slot(7));
+        let snapshot = paxos_core::internal::Manifest::unexported(Slot(7));
         let wait = SnapshotMessage::Chunk { snapshot, offset: 0, bytes: bytes::Bytes::new() };
         assert_eq!(CopyKey::of_message(&Message::Snapshot(wait)), None);
     }

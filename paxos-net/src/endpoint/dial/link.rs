@@ -9,7 +9,8 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
-use paxos_core::{Configurations, Measurements, Message, NodeId, Slot};
+use paxos_core::internal::Measurements;
+use paxos_core::{Configurations, Message, NodeId, Slot};
 use tokio::sync::{Notify, watch};
 
 use crate::endpoint::dial::link_state::LinkState;

@@ -7,12 +7,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use paxos_core::routing::Lane;
-use paxos_core::service::limits::RESULT_MAX;
-use paxos_core::{
-    AcceptorMessage, FrameworkVersion, LearnerMessage, LinkMeasurement, Message, NodeId, Value,
-    VersionEnvelope,
-};
+use paxos_core::internal::{Lane, LinkMeasurement, RESULT_MAX, VersionEnvelope};
+use paxos_core::{AcceptorMessage, FrameworkVersion, LearnerMessage, Message, NodeId, Value};
 use quinn::Connection;
 use serde::Serialize;
 use tokio::sync::{Notify, watch};

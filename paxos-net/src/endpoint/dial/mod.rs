@@ -6,5 +6,5 @@ mod dialer;
 mod gauge;
 mod ledger;
 pub mod link;
-mod link_state;
+pub(crate) mod link_state;
 mod task;

@@ -1,7 +1,7 @@
 //! The state that all tasks of an endpoint share: the registries of peers and clients, the current
 //! certificate, counters, and the service that receives what arrives.
 
-pub(super) mod certificate;
+pub(crate) mod certificate;
 pub(super) mod client_connection;
 pub(super) mod client_registry;
 pub mod counts;

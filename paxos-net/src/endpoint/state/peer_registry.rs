@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use paxos_core::{Life, NodeId};
+use paxos_core::NodeId;
+use paxos_core::internal::Life;
 use quinn::Connection;
 use tokio::sync::Notify;
 

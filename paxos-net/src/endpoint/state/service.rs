@@ -5,8 +5,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use paxos_core::service::limits::RESULT_MAX;
-use paxos_core::{Message, NodeId, RunAncestry};
+use paxos_core::internal::{RESULT_MAX, RunAncestry};
+use paxos_core::{Message, NodeId};
 use tokio::sync::oneshot;
 
 use crate::wire::protocol::{ClientRequest, ClientResponse, Hello, PeerRefusal, Relay};

@@ -3,13 +3,11 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use paxos_core::internal::{CommandPlace, Descent, HistoryMark};
-use paxos_core::payload;
-use paxos_core::service::events::{FILTER_BYTES_MAX, FILTERS_MAX};
-use paxos_core::{
-    ClusterId, KeyLimitsChange, LeaseChange, Life, Manifest, NodeId, Operation, Outcome, Page,
-    Position, ReadLevel, Rejection, Slot, TopicFilter,
+use paxos_core::internal::{
+    ClusterId, CommandPlace, Descent, FILTER_BYTES_MAX, FILTERS_MAX, HistoryMark, KeyLimitsChange,
+    LeaseChange, Life, Manifest, Operation, Outcome, Page, payload,
 };
+use paxos_core::{NodeId, Position, ReadLevel, Rejection, Slot, TopicFilter};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
@@ -390,7 +388,7 @@ pub enum Refused {
     /// Only an admin may make this request.
     #[error("{identity} is not an admin, and this request needs an admin's certificate")]
     NotAllowed {
-        /// The identity in the client's certificate, as [`crate::IdentityRole`] prints it.
+        /// The identity in the client's certificate, as [`crate::pki::identity::IdentityRole`] prints it.
         identity: String,
     },
     /// Only the leader accepts the request. Nodes do not relay the requests of admins, because a

@@ -1,14 +1,14 @@
 //! The messages that nodes and clients exchange in addition to those of the consensus protocol.
 //! Their encodings are frozen. A new call goes to the end of [`Call`], and travels in a JSON frame.
 
-mod change;
+pub(crate) mod change;
 pub(crate) mod client;
-mod peer;
+pub(crate) mod peer;
 pub(crate) mod reports;
 pub(crate) mod status;
 mod status_parts;
 mod substitutes;
-mod unavailable;
+pub(crate) mod unavailable;
 
 use paxos_core::FrameworkVersion;
 
@@ -17,7 +17,7 @@ pub use self::client::{
     Call, ClientHello, ClientRequest, ClientResponse, ClientWelcome, NOTIFICATION_ID, Refused,
     Response,
 };
-pub use self::peer::{Forwarded, Hello, HelloAnswer, PeerRefusal, Relay};
+pub use self::peer::{Hello, HelloAnswer, PeerRefusal, Relay};
 pub use self::reports::{ChangeRecord, LinkReport, MembersReport};
 pub use self::unavailable::Unavailable;
 

@@ -1,6 +1,7 @@
 //! The messages between nodes: the hello, its answer, and the requests that gateways forward.
 
-use paxos_core::{ClusterId, NodeId, Synced};
+use paxos_core::NodeId;
+use paxos_core::internal::{ClusterId, Synced};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 

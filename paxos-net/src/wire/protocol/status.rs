@@ -5,10 +5,9 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::{Duration, SystemTime};
 
-use paxos_core::internal::CommandPlace;
+use paxos_core::internal::{CommandPlace, KeyUsage, Life, Measurements};
 use paxos_core::{
-    ElectionOptions, FrameworkVersion, KeyUsage, Life, Measurements, MemberRole, NodeId, RoleKind,
-    Slot, Status, Time,
+    ElectionOptions, FrameworkVersion, MemberRole, NodeId, RoleKind, Slot, Status, Time,
 };
 use serde::{Deserialize, Serialize};
 
@@ -51,7 +50,7 @@ pub struct ReceivedHeartbeat {
     pub received: Time,
     /// The shortest recent round trip to the sender.
     pub distance: Duration,
-    /// The [timeout](paxos_core::LinkMeasurement::timeout) of the link to the sender.
+    /// The [timeout](paxos_core::internal::LinkMeasurement::timeout) of the link to the sender.
     pub timeout: Duration,
 }
 

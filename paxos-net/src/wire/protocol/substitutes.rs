@@ -1,9 +1,7 @@
 //! Substitutes for responses that a connection cannot carry.
 
-use paxos_core::encoding::marks;
+use paxos_core::internal::{Outcome, Page, marks, oversized_reply};
 use paxos_core::service::batch::COMMAND_MAX;
-use paxos_core::service::limits::oversized_reply;
-use paxos_core::{Outcome, Page};
 
 use super::{ClientResponse, Refused, Response, Unavailable};
 

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use paxos_net::identity::server_name;
-use paxos_net::{Credentials, Identity, IdentityRole, Leaf};
+use paxos_net::Credentials;
+use paxos_net::internal::{Identity, IdentityRole, Leaf, server_name};
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateRevocationListParams, DnType, IsCa, Issuer,
     KeyIdMethod, KeyPair, RevokedCertParams, SanType, SerialNumber, date_time_ymd,

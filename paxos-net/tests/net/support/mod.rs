@@ -13,21 +13,19 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use paxos_core::internal::{ClusterId, Operation, Origin, Outcome, Reconfigure, Replica, Synced};
 use paxos_core::{
-    ClusterId, Configurations, Membership, Message, NodeId, Operation, Origin, Outcome, ReadLevel,
-    Reconfigure, Rejection, Replica, Status, Synced, Value,
+    Configurations, Membership, Message, NodeId, ReadLevel, Rejection, Status, Value,
 };
-use paxos_net::NodeStatus;
-use paxos_net::authority::Authority;
-use paxos_net::certs::Leaf;
-use paxos_net::client::{Client, ClientConfig};
-use paxos_net::codec::Codec;
-use paxos_net::credentials::{CertificateReport, Credentials};
-use paxos_net::endpoint::{BindError, Endpoint, EndpointConfig};
-use paxos_net::identity::Identity;
-use paxos_net::limits::Limits;
-use paxos_net::protocol::*;
-use paxos_net::service::{Caller, Service};
+use paxos_net::internal::{
+    Authority, BindError, Caller, CertificateReport, Codec, Endpoint, EndpointConfig, Identity,
+    Leaf, Limits, Service,
+};
+use paxos_net::internal::{
+    Call, ClientRequest, ClientResponse, Hello, PeerRefusal, Relay, Response, Unavailable,
+};
+use paxos_net::protocol::Refused;
+use paxos_net::{Client, ClientConfig, Credentials, NodeStatus};
 use serde::Serialize;
 use tokio::sync::oneshot;
 

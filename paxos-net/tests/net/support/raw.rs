@@ -3,8 +3,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use paxos_net::certs::Leaf;
-use paxos_net::identity::server_name;
+use paxos_net::internal::{Leaf, server_name};
 use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
 use quinn::{ClientConfig, Connection, ConnectionError, Endpoint, RecvStream, ServerConfig};
 use rustls_pki_types::pem::PemObject;

@@ -4,8 +4,7 @@ use std::sync::Arc;
 
 use counter::CounterService;
 use parking_lot::Mutex;
-use paxos_actors::internal::StoredGate;
-use paxos_actors::log::{MemoryDisk, OpenError};
+use paxos_actors::internal::{MemoryDisk, OpenError, StoredGate};
 use paxos_core::internal::{CommandPlace, DropGate, DropMessage, GateOptions};
 use paxos_core::{Configurations, FrameworkVersion, NodeId, Slot, Time};
 

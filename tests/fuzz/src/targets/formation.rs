@@ -2,11 +2,9 @@
 
 use paxos_actors::internal::SettingsLayer;
 use paxos_net::internal::{
-    FormationTerms, FoundingOrder, FoundingStance, OrderAnswer, WaitingPeer,
+    Codec, FormationTerms, FoundingOrder, FoundingStance, OrderAnswer, WaitingPeer,
 };
-use paxos_net::pki::ClusterSecret;
-use paxos_net::wire::PeerList;
-use paxos_net::{Codec, Credentials};
+use paxos_net::{ClusterSecret, Credentials, PeerList};
 
 const PEERS: &str = "H2:7400, h1.example.org.:7400 [::1]:1,10.0.0.1:07400";
 const SECRET: &str = "9f2c41d07be85a3396c1f4e20d7a68b5c3e19047fa2b8d6e5104cb79a3f8e2d6";

@@ -16,27 +16,26 @@ use counter::CounterService;
 use leadership_traces::Trace;
 use lock::LockServiceV2;
 use parking_lot::Mutex;
-use paxos_actors::http::parse_json;
-use paxos_actors::internal::{reprint_event_id, tokens_in};
-use paxos_actors::log::{
-    DataIdentity, Log, LogOptions, MemoryDisk, OpenError, SnapshotContent, Snapshots, format,
+use paxos_actors::config::{ClusterFile, PublicUrl};
+use paxos_actors::internal::{
+    DataIdentity, Log, LogOptions, LoggedCommand, MemoryDisk, OpenError, SnapshotContent,
+    Snapshots, format, parse_json, reprint_event_id, tokens_in,
 };
-use paxos_actors::{ClusterFile, InitError, InitOptions, LoggedCommand, PublicUrl, init_from};
-use paxos_core::internal::{hashed_form, original_value};
-use paxos_core::service::replica::LogCursor;
+use paxos_actors::node::bootstrap::{InitError, InitOptions, init_from};
+use paxos_core::internal::{
+    Batch, ClusterId, LogCursor, Record, Recovered, Replica, RunAncestry, UpkeepMessage,
+    VersionEnvelope, hashed_form, original_value,
+};
 use paxos_core::{
-    Ballot, Batch, ClusterId, Configurations, FrameworkVersion, MemberRole, Membership, Message,
-    NodeId, Record, Recovered, Replica, RunAncestry, Slot, StateMachine, Time, UpkeepMessage,
-    Value, VersionEnvelope,
+    Ballot, Configurations, FrameworkVersion, MemberRole, Membership, Message, NodeId, Slot,
+    StateMachine, Time, Value,
 };
-use paxos_net::Codec;
-use paxos_net::frame::{CLIENT_FRAME_MAX, FrameDecoder, PEER_FRAME_MAX};
-use paxos_net::protocol::{
-    Call, ClientHello, ClientRequest, ClientResponse, ClientWelcome, Hello, HelloAnswer, Relay,
-    Response,
+use paxos_net::internal::{
+    Authority, BackupProgress, CLIENT_FRAME_MAX, Call, ClientHello, ClientRequest, ClientResponse,
+    ClientWelcome, Codec, FrameDecoder, Hello, HelloAnswer, Identity, LogPage, LogPageRequest,
+    PEER_FRAME_MAX, Relay, Response,
 };
-use paxos_net::wire::{BackupProgress, LogPage, LogPageRequest};
-use paxos_net::{Authority, ClientConfig, Credentials, Identity};
+use paxos_net::{ClientConfig, Credentials};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -82,7 +81,7 @@ pub const TARGETS: [(&str, Target); 20] = [
 /// A frame in the log of a continuous backup. Its commands can be listed, and a cursor has the date
 /// and the hash of a replica after each value. A value has only one form for release 0.3.0.
 pub fn backup_log(input: &[u8]) -> bool {
-    let Some(values) = paxos_app::backup::decode_slot_frame(input) else { return false };
+    let Some(values) = paxos_app::internal::decode_slot_frame(input) else { return false };
     let mut replica =
         Replica::<CounterService>::new(Configurations::genesis(membership::<CounterService>()));
     let mut cursor = LogCursor::after_snapshot(&replica.snapshot()).expect("it is a snapshot");

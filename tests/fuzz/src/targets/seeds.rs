@@ -7,25 +7,22 @@ use bytes::Bytes;
 use chat::{ChatService, Line};
 use counter::CounterService;
 use lock::{ClientInfo, LockServiceV2, SessionTimes};
-use paxos_actors::ClusterFile;
-use paxos_actors::log::{MemoryDisk, Snapshots};
-use paxos_core::internal::{CommandPlace, DropEntry, DropMessage, SlotHold, hashed_form};
-use paxos_core::migrated::{MigratedBatch, MigratedOperation};
-use paxos_core::service::batch::{Commands, Entry};
+use paxos_actors::config::ClusterFile;
+use paxos_actors::internal::{MemoryDisk, Snapshots};
+use paxos_core::internal::{
+    Batch, ClusterEntry, CommandPlace, Commands, DropEntry, DropMessage, ElectionMessage, Entry,
+    Heartbeat, Life, MigratedBatch, MigratedOperation, Operation, Origin, Outcome, Reconfigure,
+    Record, Replica, RunAncestry, SlotHold, Synced, UpkeepMessage, VersionEnvelope, hashed_form,
+};
 use paxos_core::{
-    AcceptorMessage, Ballot, Batch, ClusterEntry, Configurations, ElectionMessage,
-    FrameworkVersion, Heartbeat, LearnerMessage, Life, Message, NodeId, Operation, Origin, Outcome,
-    ReadLevel, Reconfigure, Record, Replica, RunAncestry, SessionId, Slot, StateMachine, Synced,
-    Time, UpkeepMessage, Value, VersionEnvelope,
+    AcceptorMessage, Ballot, Configurations, FrameworkVersion, LearnerMessage, Message, NodeId,
+    ReadLevel, SessionId, Slot, StateMachine, Time, Value,
 };
-use paxos_net::frame::{self, PEER_FRAME_MAX};
-use paxos_net::internal::FailurePage;
-use paxos_net::protocol::{
-    Call, ClientHello, ClientRequest, ClientResponse, ClientWelcome, Forwarded, Hello, HelloAnswer,
-    MembershipRequest, Relay, Response, VERSION,
+use paxos_net::internal::{
+    BackupProgress, Call, ClientHello, ClientRequest, ClientResponse, ClientWelcome, Codec,
+    FailedCommand, FailurePage, Forwarded, Hello, HelloAnswer, LogPage, LogPageRequest,
+    MembershipRequest, PEER_FRAME_MAX, Relay, Response, VERSION, frame,
 };
-use paxos_net::wire::{BackupProgress, LogPage, LogPageRequest};
-use paxos_net::{Codec, FailedCommand};
 use serde::Serialize;
 
 use super::{CLUSTER, NODE, SEGMENT, SNAPSHOT, apply, membership, new_log, open_log};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use paxos_core::service::values::decode_request;
+use paxos_core::internal::decode_request;
 use paxos_core::{Context, Encoding, StateMachine};
 use serde::{Deserialize, Serialize};
 

@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use paxos_actors::log::{Faults, MemoryDisk, SECTOR};
+use paxos_actors::internal::{Faults, MemoryDisk, SECTOR};
 use paxos_core::{NodeId, Random};
 use tokio::time::Instant;
 

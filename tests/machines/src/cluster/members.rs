@@ -5,13 +5,11 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use paxos_actors::clock::Clock;
-use paxos_actors::internal::Surroundings;
-use paxos_actors::log::{Directory, Log, MemoryDisk};
-use paxos_actors::{NodeConfig, StartError};
+use paxos_actors::NodeConfig;
+use paxos_actors::config::StartError;
+use paxos_actors::internal::{Clock, Directory, Log, MemoryDisk, Surroundings};
 use paxos_core::{MemberRole, NodeId};
-use paxos_net::authority::KeyKind;
-use paxos_net::{Entropy, Network};
+use paxos_net::internal::{Entropy, KeyKind, Network};
 use tokio::sync::mpsc;
 
 use super::{Machine, VirtualCluster, node_address};

@@ -18,16 +18,18 @@ use std::task::Poll;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use paxos_actors::clock::{Clock, RuntimeClock};
-use paxos_actors::log::{
-    self, DataIdentity, DiskOperation, LogError, MemoryDisk, OpenError, SnapshotError,
+use paxos_actors::config::{ClusterFile, NodeSettings, StartError};
+use paxos_actors::driver::{NodeStep, Observer};
+use paxos_actors::internal::{
+    Clock, DataIdentity, DiskOperation, LogError, MemoryDisk, OpenError, RuntimeClock,
+    SnapshotError, format,
 };
-use paxos_actors::{
-    ClusterFile, Failure, NodeConfig, NodeHandle, NodeSettings, NodeStep, Observer, StartError,
-};
-use paxos_core::FrameworkVersion;
-use paxos_core::{Ballot, Election, MemberRole, NodeId, Random, Recovered, Time};
-use paxos_net::{Client, Entropy, Network};
+use paxos_actors::node::Failure;
+use paxos_actors::{NodeConfig, NodeHandle};
+use paxos_core::internal::Recovered;
+use paxos_core::{Ballot, Election, FrameworkVersion, MemberRole, NodeId, Random, Time};
+use paxos_net::Client;
+use paxos_net::internal::{Entropy, Network};
 use tempfile::TempDir;
 use tokio::time::{Instant, timeout_at};
 
@@ -392,10 +394,10 @@ impl Machine {
         random: &mut Random,
     ) -> Result<Self, String> {
         let mut disk = MemoryDisk::new().shared();
-        let format =
+        let version =
             if spec.upgrades { FrameworkVersion::OLDEST_DATA } else { FrameworkVersion::LATEST };
         let identity = DataIdentity { cluster: CLUSTER, node, genesis: spec.genesis.clone(), role };
-        log::format(&mut disk, &identity, format).map_err(|error| error.to_string())?;
+        format(&mut disk, &identity, version).map_err(|error| error.to_string())?;
         let rate = if spec.drift { 500 + random.below(1001) } else { 1000 };
         let clock = RuntimeClock::new(trace.since(), rate);
         if spec.drift {

@@ -1,7 +1,8 @@
 //! What checks a cluster while it runs.
 
-use paxos_actors::NodeStep;
-use paxos_core::{Ballot, NodeId, Recovered, Time};
+use paxos_actors::driver::NodeStep;
+use paxos_core::internal::Recovered;
+use paxos_core::{Ballot, NodeId, Time};
 
 /// Receives the steps of all nodes of a cluster, and looks for violations.
 pub trait Monitor: Send {

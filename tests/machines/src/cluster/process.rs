@@ -3,13 +3,12 @@
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use paxos_actors::clock::Clock;
-use paxos_actors::internal::Surroundings;
-use paxos_actors::log::{Log, MemoryDisk, OpenError};
-use paxos_actors::{ClusterFile, Environment, Observer, Writes};
-use paxos_core::{Election, NodeId, Recovered};
-use paxos_net::Network;
-use paxos_net::authority::KeyKind;
+use paxos_actors::config::ClusterFile;
+use paxos_actors::driver::{Environment, Observer};
+use paxos_actors::internal::{Clock, Log, MemoryDisk, OpenError, Surroundings, Writes};
+use paxos_core::internal::Recovered;
+use paxos_core::{Election, NodeId};
+use paxos_net::internal::{KeyKind, Network};
 
 use super::monitor::Monitor;
 use crate::credentials::{self, CLUSTER};

@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::LocalBoxFuture;
+use paxos_actors::config::{ClusterFile, NodeSettings, StartError};
 use paxos_actors::internal::{Surroundings, spawn_in};
-use paxos_actors::{ClusterFile, NodeBuilder, NodeConfig, NodeHandle, NodeSettings, StartError};
+use paxos_actors::{NodeBuilder, NodeConfig, NodeHandle};
 use paxos_core::{Membership, NodeId, StateMachine};
 use paxos_net::ClientConfig;
 

@@ -14,7 +14,7 @@ use clap::Parser;
 use counter::{CounterCommand, CounterService};
 use paxos_core::{Position, ReadLevel, Slot, TopicFilter};
 use paxos_net::Client;
-use paxos_net::protocol::{Call, ClientRequest};
+use paxos_net::internal::{Call, ClientRequest};
 use paxos_tests::processes::Cluster;
 use paxos_tests::processes::raw::{RawClient, RawConnection};
 use paxos_tests::seeds::processor_time;

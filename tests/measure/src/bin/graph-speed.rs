@@ -7,7 +7,8 @@ use std::time::Instant;
 
 use clap::Parser;
 use counter::{CounterCommand, CounterService};
-use paxos_actors::{CLUSTER_FILE, InitOptions, Node, NodeId};
+use paxos_actors::node::bootstrap::{CLUSTER_FILE, InitOptions};
+use paxos_actors::{Node, NodeId};
 use paxos_net::Client;
 use tokio::task::JoinSet;
 
@@ -33,7 +34,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let addresses =
         sockets.into_iter().map(|socket| socket.local_addr().map(|address| address.to_string()));
     let options = InitOptions::new(folder.path(), addresses.collect::<Result<_, _>>()?);
-    paxos_actors::init::<CounterService>(&options)?;
+    paxos_actors::node::bootstrap::init::<CounterService>(&options)?;
     let mut nodes = Vec::new();
     for id in (1..=3).map(NodeId) {
         nodes.push(

@@ -2,9 +2,10 @@
 //! transfers.
 
 use bytes::Bytes;
+use paxos_core::internal::{ElectionMessage, Heartbeat, Manifest, SnapshotMessage};
 use paxos_core::{
-    AcceptorMessage, Effect, ElectionMessage, Envelope, Heartbeat, Input, LearnerMessage,
-    LocalMessage, Manifest, Message, NodeId, Role, RoleKind, Slot, SnapshotMessage, Status, Time,
+    AcceptorMessage, Effect, Envelope, Input, LearnerMessage, LocalMessage, Message, NodeId, Role,
+    RoleKind, Slot, Status, Time,
 };
 use serde_json::json;
 

@@ -9,8 +9,9 @@ pub(crate) mod planted;
 pub(crate) mod properties;
 pub mod store;
 
-use paxos_core::MemberRole::{self, Learner, Voter, Witness};
-use paxos_core::{NodeId, SnapshotSyncOptions};
+use paxos_core::MemberRole::{Learner, Voter, Witness};
+use paxos_core::internal::SnapshotSyncOptions;
+use paxos_core::{MemberRole, NodeId};
 
 use crate::configuration::Configuration;
 use crate::properties::Goal::{

@@ -1,9 +1,8 @@
 //! Messages that their receiver has moved beyond. Larger searches lose them, so that histories
 //! which differ only in such messages end in the same state.
 
-use paxos_core::{
-    AcceptorMessage, LearnerMessage, Message, ProposerMessage, Slot, SnapshotMessage,
-};
+use paxos_core::internal::SnapshotMessage;
+use paxos_core::{AcceptorMessage, LearnerMessage, Message, ProposerMessage, Slot};
 
 use crate::configuration::Configuration;
 use crate::node::{Node, NodeFacts};

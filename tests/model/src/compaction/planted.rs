@@ -1,8 +1,8 @@
 //! Planted bugs in trims, snapshot transfers and removals.
 
+use paxos_core::internal::{Record, Restored};
 use paxos_core::{
-    Ballot, Effect, Envelope, LearnerMessage, LocalMessage, Message, Record, Restored, RoleKind,
-    Slot, Time,
+    Ballot, Effect, Envelope, LearnerMessage, LocalMessage, Message, RoleKind, Slot, Time,
 };
 use serde_json::json;
 

@@ -1,8 +1,7 @@
 //! The rules and goals of searches with snapshots.
 
-use paxos_core::{
-    Membership, Message, NodeId, Proposer, ProposerMessage, Slot, SnapshotMessage, Value,
-};
+use paxos_core::internal::SnapshotMessage;
+use paxos_core::{Membership, Message, NodeId, Proposer, ProposerMessage, Slot, Value};
 
 use super::store::{Snapshot, Store};
 use crate::change::Chain;

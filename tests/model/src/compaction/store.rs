@@ -4,7 +4,8 @@
 use std::hash::BuildHasher;
 
 use bytes::Bytes;
-use paxos_core::{Configurations, Effect, LocalMessage, Manifest, Restored, Slot, Time, Value};
+use paxos_core::internal::{Manifest, Restored};
+use paxos_core::{Configurations, Effect, LocalMessage, Slot, Time, Value};
 use rustc_hash::FxBuildHasher;
 
 /// The number of bytes that each slot takes in a snapshot.

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use paxos_core::internal::{CommandPlace, DropEntry};
-use paxos_core::{Ballot, Batch, ClusterEntry, Slot, Time, Value};
+use paxos_core::internal::{Batch, ClusterEntry, CommandPlace, DropEntry};
+use paxos_core::{Ballot, Slot, Time, Value};
 
 /// The value of a slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

@@ -11,7 +11,8 @@ mod search;
 
 pub use planted::DropBug;
 
-use paxos_core::{Configurations, Life, MemberRole, Membership, NodeId, Origin, Reconfigure, Slot};
+use paxos_core::internal::{Life, Origin, Reconfigure};
+use paxos_core::{Configurations, MemberRole, Membership, NodeId, Slot};
 
 use DropGoal::{
     Drop, DropAfterRetry, HoldAfterPowerLoss, HoldOutlivesPowerLoss, OutsiderDrops, ReportEndsHold,

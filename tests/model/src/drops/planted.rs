@@ -1,9 +1,10 @@
 //! Bugs that the search must find. They change the inputs and outputs of the gate.
 
 use paxos_core::internal::{
-    DropEntry, DropGate, DropLedger, DropMessage, FoundNote, GateDecision, GateOptions, SlotNote,
+    DropEntry, DropGate, DropLedger, DropMessage, FoundNote, GateDecision, GateOptions, Life,
+    SlotNote,
 };
-use paxos_core::{Configurations, Life, NodeId, Slot};
+use paxos_core::{Configurations, NodeId, Slot};
 
 use super::log::{Log, Logged};
 use super::{DropRule, DropSearch, voters};

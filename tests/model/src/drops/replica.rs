@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use paxos_core::internal::{
     CommandPlace, DropEntry, DropGate, DropLedger, DropMessage, DropOutput, FoundNote,
-    GateDecision, GateOptions, SlotNote,
+    GateDecision, GateOptions, Life, SlotNote,
 };
-use paxos_core::{Configurations, FrameworkVersion, Life, NodeId, Slot, Time};
+use paxos_core::{Configurations, FrameworkVersion, NodeId, Slot, Time};
 
 use super::log::{Log, Logged};
 use super::planted::Tampering;

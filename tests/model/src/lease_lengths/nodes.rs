@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
+use paxos_core::internal::{AcceptorOptions, Quorums, Record, Recovered, RoundId};
 use paxos_core::{
-    Acceptor, AcceptorMessage, AcceptorOptions, Ballot, Configurations, Effect, Envelope, Input,
-    LocalMessage, Membership, Message, NodeId, Proposer, ProposerMessage, ProposerOptions, Quorums,
-    Record, Recovered, Role, RoundId, Slot, Time,
+    Acceptor, AcceptorMessage, Ballot, Configurations, Effect, Envelope, Input, LocalMessage,
+    Membership, Message, NodeId, Proposer, ProposerMessage, ProposerOptions, Role, Slot, Time,
 };
 use serde_json::{Value as Json, json};
 

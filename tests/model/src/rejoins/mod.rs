@@ -6,7 +6,8 @@
 mod leader;
 mod search;
 
-use paxos_core::{Ballot, LearnerMessage, Life, Message, ProposerMessage};
+use paxos_core::internal::Life;
+use paxos_core::{Ballot, LearnerMessage, Message, ProposerMessage};
 
 /// The bounds of a search. One leader proposes the rejoin and a command, its rival another command.
 #[derive(Clone, Copy, Debug)]

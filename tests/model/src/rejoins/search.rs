@@ -6,10 +6,11 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use parking_lot::Mutex;
+use paxos_core::internal::{AcceptorOptions, Life, Origin, Quorums, Reconfigure, Recovered};
 use paxos_core::{
-    Acceptor, AcceptorMessage, AcceptorOptions, Configurations, Effect, Envelope, Input,
-    LearnerMessage, Life, LocalMessage, Member, MemberRole, Membership, Message, NodeId, Origin,
-    Proposal, ProposerMessage, Quorums, ReadLevel, Reconfigure, Recovered, Role, Slot, Time,
+    Acceptor, AcceptorMessage, Configurations, Effect, Envelope, Input, LearnerMessage,
+    LocalMessage, Member, MemberRole, Membership, Message, NodeId, Proposal, ProposerMessage,
+    ReadLevel, Role, Slot, Time,
 };
 use rustc_hash::FxHashMap;
 use stateright::{Checker, HasDiscoveries, Model, Property};

@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use paxos_core::internal::{Record, Recovered};
 use paxos_core::{
     Acceptor, AcceptorMessage, Ballot, Effect, Envelope, Input, LearnerMessage, LocalMessage,
-    Message, NodeId, Persist, ProposerMessage, Record, Recovered, Role, Time,
+    Message, NodeId, Persist, ProposerMessage, Role, Time,
 };
 use serde_json::json;
 
@@ -233,7 +234,7 @@ impl PlantedBug for PromisesUntilRestart {
 
 /// Changes the promises that acceptors send.
 pub(super) fn promises(
-    mut change: impl FnMut(NodeId, &mut paxos_core::Promise) + 'static,
+    mut change: impl FnMut(NodeId, &mut paxos_core::internal::Promise) + 'static,
 ) -> Box<dyn PlantedBug> {
     effects(move |context, mut effect| {
         if let Effect::Persist(persist) = &mut effect {

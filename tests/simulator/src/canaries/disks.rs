@@ -6,10 +6,11 @@ use std::path::Path;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use paxos_actors::log::{
+use paxos_actors::internal::{
     Disk, DiskError, Log, LogOptions, MemoryDisk, Preparation, SECTOR, SnapshotError, Snapshots,
 };
-use paxos_core::{NodeId, Record, Recovered, Slot};
+use paxos_core::internal::{Record, Recovered};
+use paxos_core::{NodeId, Slot};
 
 use super::Detection::{Scenario, Seeds};
 use super::plans::{frequent_faults, with_frequent};

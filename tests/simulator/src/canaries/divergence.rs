@@ -1,8 +1,8 @@
 //! Replicas that differ. The checkers do not compare them here, so the nodes must raise the alarm.
 
-use paxos_actors::internal::Applier;
-use paxos_actors::log::DiskError;
-use paxos_core::{Batch, Effect, NodeId, Replica, Slot, SnapshotSchedule, Time, Value};
+use paxos_actors::internal::{Applier, DiskError};
+use paxos_core::internal::{Batch, Replica, SnapshotSchedule};
+use paxos_core::{Effect, NodeId, Slot, Time, Value};
 
 use super::Detection::Seeds;
 use super::plans::{latest_framework, with_frequent};

@@ -3,14 +3,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use paxos_actors::internal::{AnyReplica, Applier, ApplierParts, StoredGate};
-use paxos_actors::log::DiskError;
-use paxos_core::internal::{DropEntry, DropGate, DropMessage, DropOutput, SlotHold};
-use paxos_core::upkeep::UpkeepInput;
-use paxos_core::{
-    Ballot, Batch, ClusterEntry, Configurations, Effect, Life, MemberRole, NodeId, Slot, Time,
-    Value,
+use paxos_actors::internal::{AnyReplica, Applier, ApplierParts, DiskError, StoredGate};
+use paxos_core::internal::{
+    Batch, ClusterEntry, DropEntry, DropGate, DropMessage, DropOutput, Life, SlotHold, UpkeepInput,
 };
+use paxos_core::{Ballot, Configurations, Effect, MemberRole, NodeId, Slot, Time, Value};
 
 use super::Detection::Seeds;
 use super::disks::DiskBug;

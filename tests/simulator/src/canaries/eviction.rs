@@ -1,11 +1,8 @@
 //! Bugs in nodes that evict votes and values from memory.
 
-use paxos_actors::internal::EvictedLog;
-use paxos_actors::log::DiskError;
-use paxos_core::internal::{LoggedSlots, VoteFetch};
-use paxos_core::{
-    Envelope, Message, Promise, ProposerMessage, Replica, Role, Slot, SnapshotSchedule, Value,
-};
+use paxos_actors::internal::{DiskError, EvictedLog};
+use paxos_core::internal::{LoggedSlots, Promise, Replica, SnapshotSchedule, VoteFetch};
+use paxos_core::{Envelope, Message, ProposerMessage, Role, Slot, Value};
 use paxos_probes::role_state::edit;
 use serde_json::json;
 

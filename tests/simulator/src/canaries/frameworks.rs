@@ -1,7 +1,7 @@
 //! Bugs in upgrades of the framework.
 
-use paxos_core::upkeep::UpkeepInput;
-use paxos_core::{FrameworkVersion, UpkeepMessage};
+use paxos_core::FrameworkVersion;
+use paxos_core::internal::{UpkeepInput, UpkeepMessage};
 
 use super::Detection::Seeds;
 use super::role_bugs::upkeeps;

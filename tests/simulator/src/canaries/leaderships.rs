@@ -1,9 +1,9 @@
 //! Bugs in elections and leadership transfers.
 
+use paxos_core::internal::{DiskCondition, ElectionMessage, Heartbeat};
 use paxos_core::{
-    Ballot, Configurations, DiskCondition, Election, ElectionMessage, ElectionOptions,
-    ElectionPolicy, Heartbeat, Input, LocalMessage, Message, NodeId, ProposerMessage, Role,
-    RoleKind, Slot, Time,
+    Ballot, Configurations, Election, ElectionOptions, ElectionPolicy, Input, LocalMessage,
+    Message, NodeId, ProposerMessage, Role, RoleKind, Slot, Time,
 };
 use serde_json::json;
 

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
+use paxos_core::internal::{AcceptorOptions, ElectionMessage, Recovered, RoundId};
 use paxos_core::{
-    Acceptor, AcceptorMessage, AcceptorOptions, Configurations, Effect, ElectionMessage, Envelope,
-    Input, LocalMessage, Membership, Message, NodeId, ProposerMessage, ProposerOptions, ReadLevel,
-    Recovered, Role, RoleKind, RoundId, Slot, Time,
+    Acceptor, AcceptorMessage, Configurations, Effect, Envelope, Input, LocalMessage, Membership,
+    Message, NodeId, ProposerMessage, ProposerOptions, ReadLevel, Role, RoleKind, Slot, Time,
 };
 use serde_json::json;
 

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use paxos_core::internal::{Applied, Batch, Replica, Undecodable};
 use paxos_core::{
-    AcceptorMessage, Applied, Batch, Effect, Input, Message, NodeId, Replica, Role, Slot,
-    StateMachine, Time, Undecodable, Value,
+    AcceptorMessage, Effect, Input, Message, NodeId, Role, Slot, StateMachine, Time, Value,
 };
 use serde_json::{Value as Json, json};
 

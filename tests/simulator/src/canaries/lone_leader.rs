@@ -1,8 +1,9 @@
 //! A proposer alone with a planted bug, for scenarios that seeds rarely reach.
 
+use paxos_core::internal::Promise;
 use paxos_core::{
-    Ballot, Configurations, Effect, Input, LocalMessage, Membership, Message, NodeId, Promise,
-    Proposer, ProposerMessage, ProposerOptions, ReadLevel, Slot, Time,
+    Ballot, Configurations, Effect, Input, LocalMessage, Membership, Message, NodeId, Proposer,
+    ProposerMessage, ProposerOptions, ReadLevel, Slot, Time,
 };
 
 use crate::simulation::{AnyRole, PlantedBug};

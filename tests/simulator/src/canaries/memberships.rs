@@ -3,9 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use paxos_core::internal::ElectionMessage;
 use paxos_core::{
-    AcceptorMessage, Configurations, Effect, ElectionMessage, Envelope, Input, Learner,
-    LearnerMessage, LocalMessage, Message, NodeId, Role, Slot,
+    AcceptorMessage, Configurations, Effect, Envelope, Input, Learner, LearnerMessage,
+    LocalMessage, Message, NodeId, Role, Slot,
 };
 use serde_json::json;
 

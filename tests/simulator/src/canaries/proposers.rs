@@ -2,9 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use paxos_core::internal::Promise;
 use paxos_core::{
     AcceptorMessage, Ballot, Configurations, Effect, Envelope, Input, LocalMessage, Membership,
-    Message, NodeId, Promise, Proposer, ProposerMessage, Role, RoleKind, Slot, Value,
+    Message, NodeId, Proposer, ProposerMessage, Role, RoleKind, Slot, Value,
 };
 use serde_json::json;
 

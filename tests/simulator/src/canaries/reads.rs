@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use paxos_core::internal::{Origin, Reconfigure};
 use paxos_core::{
     AcceptorMessage, Ballot, Configurations, Effect, Envelope, Input, LocalMessage, MemberRole,
-    Message, NodeId, Origin, Proposer, ProposerMessage, ProposerOptions, ReadLevel, Reconfigure,
-    Role, Slot,
+    Message, NodeId, Proposer, ProposerMessage, ProposerOptions, ReadLevel, Role, Slot,
 };
 use paxos_probes::role_state::JsonState;
 use serde_json::json;

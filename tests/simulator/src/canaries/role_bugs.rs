@@ -1,9 +1,11 @@
 //! Functions that plant a bug in one part of every node.
 
-use paxos_core::upkeep::{Readings, UpkeepEffect, UpkeepInput};
+use paxos_core::internal::{
+    Applied, Readings, Replica, Undecodable, Upkeep, UpkeepEffect, UpkeepInput,
+};
 use paxos_core::{
-    Acceptor, Applied, Effect, Input, Learner, LocalMessage, Membership, Message, NodeId, Proposer,
-    Replica, Role, RoleKind, Slot, Time, Undecodable, Upkeep, Value,
+    Acceptor, Effect, Input, Learner, LocalMessage, Membership, Message, NodeId, Proposer, Role,
+    RoleKind, Slot, Time, Value,
 };
 pub(super) use paxos_probes::role_state::edit;
 

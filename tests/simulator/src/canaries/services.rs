@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use paxos_core::service::batch::{Commands, Entry};
-use paxos_core::{Batch, NodeId, Operation, SessionId, Slot, Value};
+use paxos_core::internal::{Batch, Commands, Entry, Operation};
+use paxos_core::{NodeId, SessionId, Slot, Value};
 
 use super::Detection::Seeds;
 use super::plans::{frequent_faults, overtaken_copies};

@@ -3,11 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use paxos_core::upkeep::UpkeepInput;
-use paxos_core::{
-    AcceptorMessage, Ballot, Batch, LocalMessage, Message, NodeId, Replica, Slot, Time,
-    UpkeepMessage, Value,
-};
+use paxos_core::internal::{Batch, Replica, UpkeepInput, UpkeepMessage};
+use paxos_core::{AcceptorMessage, Ballot, LocalMessage, Message, NodeId, Slot, Time, Value};
 
 use super::Detection::Seeds;
 use super::plans::{frequent_faults, latest_framework};

@@ -2,11 +2,10 @@
 
 use std::time::Duration;
 
-use paxos_core::upkeep::{UpkeepEffect, UpkeepInput, UpkeepStatus};
-use paxos_core::{
-    ElectionMessage, FrameworkVersion, Input, LocalMessage, Message, NodeId, Proposal, Replica,
-    Role, UpkeepMessage,
+use paxos_core::internal::{
+    ElectionMessage, Replica, UpkeepEffect, UpkeepInput, UpkeepMessage, UpkeepStatus,
 };
+use paxos_core::{FrameworkVersion, Input, LocalMessage, Message, NodeId, Proposal, Role};
 use serde_json::json;
 
 use super::Detection::Seeds;

@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use chat::ChatEvent;
-use paxos_core::{EventBuffer, NodeId, Page, Position, Slot};
+use paxos_core::internal::{EventBuffer, Page};
+use paxos_core::{NodeId, Position, Slot};
 
 use super::Detection::Seeds;
 use super::plans::frequent_faults;

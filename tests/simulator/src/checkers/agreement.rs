@@ -2,7 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use paxos_core::{Ballot, Membership, NodeId, Record, Slot, Value};
+use paxos_core::internal::Record;
+use paxos_core::{Ballot, Membership, NodeId, Slot, Value};
 
 use super::memberships::Memberships;
 
@@ -91,8 +92,11 @@ mod tests {
     use super::*;
 
     fn accepted(round: u64, value: &'static [u8]) -> Record {
-        let batch =
-            paxos_core::Batch { stamp: paxos_core::Time(0), by: Ballot::ZERO, bytes: value.into() };
+        let batch = paxos_core::internal::Batch {
+            stamp: paxos_core::Time(0),
+            by: Ballot::ZERO,
+            bytes: value.into(),
+        };
         let ballot = Ballot { round, node: NodeId(1), incarnation: 1 };
         Record::Accepted { slot: Slot(1), ballot, value: Value::Commands(batch) }
     }

@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use paxos_core::{NodeId, Record, Recovered, Slot, Value};
+use paxos_core::internal::{Record, Recovered};
+use paxos_core::{NodeId, Slot, Value};
 
 /// A state of a replica: the first slot that is not applied, and the hash of all values before it.
 pub type Point = (Slot, u64);

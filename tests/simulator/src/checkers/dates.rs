@@ -4,7 +4,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use paxos_core::{Ballot, Configurations, NodeId, Quorums, Slot, Time};
+use paxos_core::internal::Quorums;
+use paxos_core::{Ballot, Configurations, NodeId, Slot, Time};
 
 /// The quality of a date that a process has received or read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

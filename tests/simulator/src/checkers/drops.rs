@@ -6,10 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use paxos_core::encoding::marks;
-use paxos_core::internal::DropEntry;
-use paxos_core::service::batch::Commands;
-use paxos_core::{Applied, ClusterEntry, NodeId, Operation, Outcome, Slot, Time, Value};
+use paxos_core::internal::{Applied, ClusterEntry, Commands, DropEntry, Operation, Outcome, marks};
+use paxos_core::{NodeId, Slot, Time, Value};
 
 /// A dropped command is refused for at least this long.
 const REFUSED_FOR: Duration = Duration::from_secs(60);

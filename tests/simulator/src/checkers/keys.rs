@@ -4,8 +4,8 @@
 
 use std::collections::BTreeMap;
 
-use paxos_core::service::batch::Commands;
-use paxos_core::{Operation, Outcome, Rejection, SessionId};
+use paxos_core::internal::{Commands, Operation, Outcome};
+use paxos_core::{Rejection, SessionId};
 
 /// Checks the commands with a key, in the order of the log. No client uses a key twice.
 #[derive(Debug, Default)]

@@ -1,7 +1,8 @@
 //! A node reports its own leadership as its proposer has it, in whichever order the messages of the
 //! proposer reach the election role. Gateway and upgrader act on these reports.
 
-use paxos_core::{Ballot, ElectionPhase, LeaderChange, LocalMessage, NodeId};
+use paxos_core::internal::ElectionPhase;
+use paxos_core::{Ballot, LeaderChange, LocalMessage, NodeId};
 
 /// Checks the reports of one process.
 #[derive(Debug, Default)]
@@ -67,7 +68,7 @@ impl LeaderReports {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use paxos_core::Resignation;
+    use paxos_core::internal::Resignation;
 
     #[test]
     fn a_report_must_follow_the_proposer_once_its_messages_have_arrived() {

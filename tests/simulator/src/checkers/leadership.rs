@@ -4,10 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-use paxos_core::{
-    AcceptorMessage, Ballot, ElectionMessage, Envelope, Heartbeat, Message, NodeId,
-    ProposerMessage, Quorums, Time,
-};
+use paxos_core::internal::{ElectionMessage, Heartbeat, Quorums};
+use paxos_core::{AcceptorMessage, Ballot, Envelope, Message, NodeId, ProposerMessage, Time};
 
 /// The maximum number of heartbeats with which a leader claims to lead without confirmation by a
 /// phase 2 quorum. Heartbeats are counted by the clock of the leader, so a paused leader sends
@@ -148,7 +146,8 @@ impl Leadership {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use paxos_core::{Heartbeat, Slot};
+    use paxos_core::Slot;
+    use paxos_core::internal::Heartbeat;
 
     const N: NodeId = NodeId(1);
 

@@ -4,7 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use paxos_core::{Ballot, Membership, NodeId, Quorums, RoundId, Slot, Time};
+use paxos_core::internal::{Quorums, RoundId};
+use paxos_core::{Ballot, Membership, NodeId, Slot, Time};
 
 /// The number of lease requests of one leader that are remembered. A leader keeps as many open.
 const ROUNDS: usize = 256;

@@ -3,7 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use paxos_core::{Configurations, Life, Membership, NodeId, Quorums, Reconfigure, Slot, Value};
+use paxos_core::internal::{Life, Quorums, Reconfigure};
+use paxos_core::{Configurations, Membership, NodeId, Slot, Value};
 
 /// An id of its own for each life. With it, the checkers treat a rejoin like any replacement.
 pub fn member_id(node: NodeId, life: Life) -> NodeId {
@@ -113,7 +114,8 @@ impl Memberships {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use paxos_core::{NodeId, Origin, Reconfigure};
+    use paxos_core::NodeId;
+    use paxos_core::internal::{Origin, Reconfigure};
 
     fn genesis() -> Membership {
         let voters = (1..=3).map(|id| (NodeId(id), format!("n{id}:1")));

@@ -1,6 +1,6 @@
 //! Synced records survive every restart.
 
-use paxos_core::Recovered;
+use paxos_core::internal::Recovered;
 
 /// Compares the state recovered after a restart with the synced records.
 ///
@@ -31,7 +31,8 @@ pub fn check(synced: &Recovered, recovered: &Recovered) -> Result<(), String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use paxos_core::{Ballot, NodeId, Record, Slot, Value};
+    use paxos_core::internal::Record;
+    use paxos_core::{Ballot, NodeId, Slot, Value};
 
     #[test]
     fn a_missing_record_is_detected() {

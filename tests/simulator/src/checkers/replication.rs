@@ -4,7 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{Hash, Hasher};
 
-use paxos_core::{Announcement, Batch, ClusterEntry, NodeId, Proposal, Slot, Time, Value};
+use paxos_core::internal::{Announcement, Batch, ClusterEntry};
+use paxos_core::{NodeId, Proposal, Slot, Time, Value};
 use rustc_hash::FxHasher;
 
 /// Checks the values that nodes apply.
@@ -127,7 +128,8 @@ impl Replication {
 mod tests {
     use std::time::Duration;
 
-    use paxos_core::{Announcer, Ballot, LocalMessage, Replica};
+    use paxos_core::internal::{Announcer, Replica};
+    use paxos_core::{Ballot, LocalMessage};
 
     use super::*;
     use crate::simulation::Sum;

@@ -9,7 +9,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use paxos_core::{Membership, NodeId, Record, Slot};
+use paxos_core::internal::Record;
+use paxos_core::{Membership, NodeId, Slot};
 
 /// Checks stored snapshots and trimmed logs.
 #[derive(Debug)]

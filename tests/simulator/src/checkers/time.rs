@@ -3,9 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use paxos_core::{
-    AcceptorMessage, Ballot, Batch, ClusterEntry, Envelope, Message, Slot, Time, Value,
-};
+use paxos_core::internal::{Batch, ClusterEntry};
+use paxos_core::{AcceptorMessage, Ballot, Envelope, Message, Slot, Time, Value};
 
 use super::dates::Announcements;
 use super::memberships::Memberships;

@@ -7,7 +7,8 @@
 
 use std::time::Duration;
 
-use paxos_core::{Ballot, Batch, Slot, Time};
+use paxos_core::internal::Batch;
+use paxos_core::{Ballot, Slot, Time};
 
 /// The longest wait of an idle leader while the service has a timer.
 pub const WAIT_MAX: Duration = Duration::from_secs(1);

@@ -3,7 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use paxos_core::{Event, Page, Position, Slot};
+use paxos_core::internal::Page;
+use paxos_core::{Event, Position, Slot};
 
 /// Checks every answer to a watcher.
 #[derive(Debug, Default)]

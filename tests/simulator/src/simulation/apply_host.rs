@@ -4,13 +4,10 @@ use std::any::Any;
 use std::collections::VecDeque;
 
 use paxos_actors::internal::{
-    AnyReplica, Applier, ApplyError, ApplyHost, ApplyOutput, SlotWatch, StateStore,
+    AnyReplica, Applier, ApplyError, ApplyHost, ApplyOutput, DiskOperation, SlotWatch, StateStore,
 };
-use paxos_actors::log::DiskOperation;
-use paxos_core::upkeep::UpkeepStatus;
-use paxos_core::{
-    Applied, ForkCheck, NodeId, Replica, Slot, SnapshotSchedule, StateMachine, Time, Value,
-};
+use paxos_core::internal::{Applied, ForkCheck, Replica, SnapshotSchedule, UpkeepStatus};
+use paxos_core::{NodeId, Slot, StateMachine, Time, Value};
 
 use super::failing_commands::Defects;
 use super::planted_bug::PlantedBug;

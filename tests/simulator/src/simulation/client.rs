@@ -2,8 +2,8 @@
 //! retried under its session and sequence until it is answered.
 
 use bytes::Bytes;
-use paxos_core::service::batch::{Commands, Entry};
-use paxos_core::{IdempotencyKey, NodeId, Operation, Origin, Random, ReadLevel, SessionId, Time};
+use paxos_core::internal::{Commands, Entry, Operation, Origin};
+use paxos_core::{IdempotencyKey, NodeId, Random, ReadLevel, SessionId, Time};
 
 use super::chat_requests::ChatRequest;
 use super::counter_requests::CounterRequest;

@@ -6,11 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::Duration;
 
-use paxos_core::membership::MembershipError;
-use paxos_core::upkeep::{AppliedSlots, ReplicaSummary, UpkeepInput};
-use paxos_core::{
-    Envelope, FrameworkVersion, Membership, NodeId, Random, ReadLevel, Replica, Time,
-};
+use paxos_core::internal::{AppliedSlots, MembershipError, Replica, ReplicaSummary, UpkeepInput};
+use paxos_core::{Envelope, FrameworkVersion, Membership, NodeId, Random, ReadLevel, Time};
 
 use super::client::{Client, ClientOperation, PendingOperation};
 use super::events::Event;

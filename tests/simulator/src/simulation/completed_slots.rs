@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use paxos_core::{Applied, NodeId, Outcome, Rejection, Slot, Time, Value};
+use paxos_core::internal::{Applied, Outcome};
+use paxos_core::{NodeId, Rejection, Slot, Time, Value};
 
 use super::apply_host::CommandLog;
 use super::client::Client;

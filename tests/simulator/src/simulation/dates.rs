@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use paxos_core::{ClusterEntry, LocalMessage, NodeId, Proposal, Value};
+use paxos_core::internal::ClusterEntry;
+use paxos_core::{LocalMessage, NodeId, Proposal, Value};
 
 use super::completed_slots::AppliedSlot;
 use super::world::World;

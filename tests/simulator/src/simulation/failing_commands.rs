@@ -7,8 +7,8 @@ use std::ops::Range;
 use std::time::Duration;
 
 use derive_more::AddAssign;
-use paxos_core::internal::DropEntry;
-use paxos_core::{FrameworkVersion, NodeId, Outcome, Random, Slot, Value};
+use paxos_core::internal::{DropEntry, Outcome};
+use paxos_core::{FrameworkVersion, NodeId, Random, Slot, Value};
 use serde::{Deserialize, Serialize};
 
 use super::client::{Client, ClientOperation, PendingOperation};

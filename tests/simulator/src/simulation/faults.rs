@@ -3,10 +3,10 @@
 use std::fmt::Display;
 use std::time::Duration;
 
-use paxos_actors::log::{DiskOperation, Inspection};
+use paxos_actors::internal::{DiskOperation, Inspection};
+use paxos_core::internal::{ElectionMessage, Recovered};
 use paxos_core::{
-    ElectionMessage, Envelope, FrameworkVersion, Input, LocalMessage, Message, NodeId, Recovered,
-    RoleKind, Slot, Time,
+    Envelope, FrameworkVersion, Input, LocalMessage, Message, NodeId, RoleKind, Slot, Time,
 };
 use paxos_machines::partitions;
 
@@ -160,7 +160,7 @@ impl World<'_> {
         let mut disk = host.disk.lock();
         // Excluded: a start on a disk that is still full. The start may need space, and no
         // simulated operator frees it.
-        disk.faults = paxos_actors::log::Faults::default();
+        disk.faults = paxos_actors::internal::Faults::default();
         if stop_kind != StopKind::Kill {
             disk.crash(|bound| self.random.below(bound));
         }
@@ -254,7 +254,7 @@ impl World<'_> {
     pub(super) fn set_disk_fault(
         &mut self,
         node: NodeId,
-        set: impl FnOnce(&mut paxos_actors::log::Faults),
+        set: impl FnOnce(&mut paxos_actors::internal::Faults),
     ) -> bool {
         let Some(host) = self.hosts.get(&node).filter(|_| self.running.contains_key(&node)) else {
             return false;
@@ -405,8 +405,11 @@ impl World<'_> {
         }
         self.snapshots.trimmed(node, recovered.trimmed)?;
         for (slot, (ballot, value)) in &recovered.accepted {
-            let record =
-                paxos_core::Record::Accepted { slot: *slot, ballot: *ballot, value: value.clone() };
+            let record = paxos_core::internal::Record::Accepted {
+                slot: *slot,
+                ballot: *ballot,
+                value: value.clone(),
+            };
             self.agreement.synced(self.member_id(node), &record)?;
         }
         Ok(())
@@ -451,7 +454,7 @@ impl World<'_> {
         self.partitions.clear();
         for host in self.hosts.values_mut() {
             let mut disk = host.disk.lock();
-            disk.faults = paxos_actors::log::Faults::default();
+            disk.faults = paxos_actors::internal::Faults::default();
         }
         let down: Vec<_> =
             self.hosts.keys().filter(|node| !self.running.contains_key(node)).copied().collect();

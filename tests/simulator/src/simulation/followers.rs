@@ -8,7 +8,8 @@ use std::time::Duration;
 use chat::cursor::{Cursor, RoomUpdate};
 use chat::machine::topic;
 use chat::message::CHAIN_BEGINS;
-use paxos_core::{NodeId, Page, Position, TopicFilter};
+use paxos_core::internal::Page;
+use paxos_core::{NodeId, Position, TopicFilter};
 
 use super::chat_requests::{followed_rooms, room_name};
 use super::events::Event;

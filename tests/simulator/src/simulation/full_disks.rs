@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use paxos_core::upkeep::UpkeepInput;
-use paxos_core::{DiskCondition, Envelope, LocalMessage, Message, NodeId};
+use paxos_core::internal::{DiskCondition, UpkeepInput};
+use paxos_core::{Envelope, LocalMessage, Message, NodeId};
 
 use super::events::Event;
 use super::node::Running;

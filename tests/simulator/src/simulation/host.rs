@@ -4,14 +4,13 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
-use paxos_actors::internal::{OpenedGate, open_log};
-use paxos_actors::log::{self, DataIdentity, LogOptions, MemoryDisk, Snapshots};
-use paxos_core::internal::GateOptions;
-use paxos_core::upkeep::UpkeepOptions;
-use paxos_core::{
-    ClusterId, Fork, FrameworkVersion, Life, MemberRole, NodeId, Recovered, Replica, ServiceTypes,
-    Time,
+use paxos_actors::internal::{
+    DataIdentity, LogOptions, MemoryDisk, OpenedGate, Snapshots, format, open_log,
 };
+use paxos_core::internal::{
+    ClusterId, Fork, GateOptions, Life, Recovered, Replica, ServiceTypes, UpkeepOptions,
+};
+use paxos_core::{FrameworkVersion, MemberRole, NodeId, Time};
 
 use super::clock::Clock;
 use super::node::Running;
@@ -73,9 +72,9 @@ impl Host {
         let mut disk = MemoryDisk::new().shared();
         let identity = DataIdentity { cluster: CLUSTER, node: me, genesis: genesis.clone(), role };
         // Node 2 keeps the frames of earlier releases.
-        let format =
+        let version =
             if me == NodeId(2) { FrameworkVersion::OLDEST_DATA } else { FrameworkVersion::LATEST };
-        log::format(&mut disk, &identity, format).expect("a new disk has no faults");
+        format(&mut disk, &identity, version).expect("a new disk has no faults");
         let durable = Recovered::default();
         Host {
             me,

@@ -3,11 +3,8 @@
 
 use std::time::Duration;
 
-use paxos_core::internal::detach_memos;
-use paxos_core::service::batch::{Commands, Entry};
-use paxos_core::{
-    Envelope, FrameworkVersion, LocalMessage, NodeId, Operation, Origin, Proposal, Random,
-};
+use paxos_core::internal::{Commands, Entry, Operation, Origin, detach_memos};
+use paxos_core::{Envelope, FrameworkVersion, LocalMessage, NodeId, Proposal, Random};
 
 use super::faults::StopKind;
 use super::plan::Plan;

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use paxos_core::{ClusterEntry, Envelope, Input, LeaseChange, NodeId, Time, Value};
+use paxos_core::internal::{ClusterEntry, LeaseChange};
+use paxos_core::{Envelope, Input, NodeId, Time, Value};
 
 use super::events::Event;
 use super::faults::StopKind;

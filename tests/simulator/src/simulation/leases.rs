@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use paxos_core::internal::Life;
 use paxos_core::{
-    AcceptorMessage, Ballot, Envelope, Life, LocalMessage, Message, NodeId, ProposerMessage, Slot,
-    Time,
+    AcceptorMessage, Ballot, Envelope, LocalMessage, Message, NodeId, ProposerMessage, Slot, Time,
 };
 
 use super::node::Running;

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use paxos_core::{Envelope, Lane, LinkMeasurement, NodeId, Random, Time};
+use paxos_core::internal::{Lane, LinkMeasurement};
+use paxos_core::{Envelope, NodeId, Random, Time};
 use postcard::ser_flavors::Size;
 use rustc_hash::FxHashMap;
 

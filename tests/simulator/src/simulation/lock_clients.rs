@@ -7,7 +7,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use lock::{IfHeld, LockMode};
-use paxos_core::{Event, NodeId, Outcome, Random, Slot, Time, Value};
+use paxos_core::internal::Outcome;
+use paxos_core::{Event, NodeId, Random, Slot, Time, Value};
 
 use super::lock_requests::{LOCKS, LockReply, LockRequest, SESSION_TIMES, date_for_locks, times};
 use super::services::Service;

@@ -2,10 +2,9 @@
 
 use std::time::Duration;
 
-use paxos_core::membership::MembershipError;
+use paxos_core::internal::{MembershipError, MembershipStatus, Origin, Reconfigure};
 use paxos_core::{
-    Configurations, Envelope, LocalMessage, MemberRole, Membership, MembershipStatus, Message,
-    NodeId, Origin, Proposal, Reconfigure, Slot,
+    Configurations, Envelope, LocalMessage, MemberRole, Membership, Message, NodeId, Proposal, Slot,
 };
 
 use super::clock::Clock;

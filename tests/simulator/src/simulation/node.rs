@@ -4,16 +4,18 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::LazyLock;
 use std::time::Duration;
 
-use paxos_actors::internal::{Applier, queued_size};
-use paxos_actors::log::{ChosenReader, DiskSpace, Log, LogError, RetainedLog, Snapshots};
-use paxos_actors::messages::ApplyInput;
-use paxos_core::internal::{CommandPlace, RoleAssembly};
-use paxos_core::upkeep::ReplicaSummary;
+use paxos_actors::internal::{
+    Applier, ApplyInput, ChosenReader, DiskSpace, Log, LogError, RetainedLog, Snapshots,
+    queued_size,
+};
+use paxos_core::internal::{
+    CommandPlace, DivergenceCheck, EventBufferOptions, ForkCheck, HostedRoles, MembershipStatus,
+    Record, Recovered, Replica, ReplicaSummary, RoleAssembly, SnapshotSchedule, SnapshotSync,
+    Upkeep,
+};
 use paxos_core::{
-    Acceptor, Ballot, Configurations, DivergenceCheck, Effect, Election, Envelope,
-    EventBufferOptions, ForkCheck, FrameworkVersion, HostedRoles, Input, Learner, LocalMessage,
-    MembershipStatus, NodeId, Persist, Proposer, Record, Recovered, Replica, Role, RoleKind, Slot,
-    SnapshotSchedule, SnapshotSync, Status, Time, Upkeep, Value,
+    Acceptor, Ballot, Configurations, Effect, Election, Envelope, FrameworkVersion, Input, Learner,
+    LocalMessage, NodeId, Persist, Proposer, Role, RoleKind, Slot, Status, Time, Value,
 };
 
 use super::apply_host::{ReplicaOutput, typed, typed_mut};

@@ -2,10 +2,9 @@
 
 use std::ops::Range;
 
-use paxos_actors::internal::EvictedLog;
-use paxos_actors::log::{DiskError, Log};
-use paxos_core::internal::{LoggedPage, VoteFetch};
-use paxos_core::{Recovered, Slot, Value};
+use paxos_actors::internal::{DiskError, EvictedLog, Log};
+use paxos_core::internal::{LoggedPage, Recovered, VoteFetch};
+use paxos_core::{Slot, Value};
 
 #[derive(Debug)]
 pub(super) struct NodeEviction {

@@ -5,8 +5,9 @@
 
 use std::time::Duration;
 
-use paxos_actors::log::MemoryDisk;
-use paxos_core::{HistoryReport, NodeId, Operation, Recovered, Replica, SessionId, Time};
+use paxos_actors::internal::MemoryDisk;
+use paxos_core::internal::{HistoryReport, Operation, Recovered, Replica};
+use paxos_core::{NodeId, SessionId, Time};
 
 use super::node::Running;
 use super::services::Services;

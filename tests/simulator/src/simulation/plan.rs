@@ -7,10 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use paxos_actors::internal::QueueLimits;
+use paxos_core::internal::{AcceptorOptions, LearnerOptions, Quorums, SnapshotSyncOptions};
 use paxos_core::{
-    AcceptorOptions, ElectionOptions, ElectionPolicy, FrameworkVersion, LearnerOptions, Member,
-    MemberRole, Membership, NodeId, ProposerOptions, Quorums, Random, SessionLimits,
-    SnapshotSyncOptions, StateMachine,
+    ElectionOptions, ElectionPolicy, FrameworkVersion, Member, MemberRole, Membership, NodeId,
+    ProposerOptions, Random, SessionLimits, StateMachine,
 };
 pub use paxos_machines::{FAULT_KINDS, FaultKind};
 

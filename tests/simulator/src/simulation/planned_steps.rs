@@ -3,11 +3,8 @@
 
 use std::time::Duration;
 
-use paxos_core::upkeep::UpkeepInput;
-use paxos_core::{
-    ClusterEntry, DiskCondition, Envelope, FrameworkVersion, LeaseChange, NodeId, Operation,
-    SessionId, Slot,
-};
+use paxos_core::internal::{ClusterEntry, DiskCondition, LeaseChange, Operation, UpkeepInput};
+use paxos_core::{Envelope, FrameworkVersion, NodeId, SessionId, Slot};
 
 use super::cluster::STALL_DETECTION_TIME;
 use super::host::BLOCKED_AFTER;

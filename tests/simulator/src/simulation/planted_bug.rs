@@ -7,14 +7,14 @@ use std::time::Duration;
 
 use chat::cursor::RoomUpdate;
 use parking_lot::Mutex;
-use paxos_actors::internal::{Applier, EvictedLog};
-use paxos_actors::log::{Disk, DiskError, MemoryDisk};
-use paxos_core::internal::VoteFetch;
-use paxos_core::upkeep::{Readings, UpkeepEffect, UpkeepInput, UpkeepStatus};
+use paxos_actors::internal::{Applier, Disk, DiskError, EvictedLog, MemoryDisk};
+use paxos_core::internal::{
+    Applied, EventBuffer, Page, Readings, Recovered, Replica, SnapshotSchedule, SnapshotSync,
+    Undecodable, Upkeep, UpkeepEffect, UpkeepInput, UpkeepStatus, VoteFetch,
+};
 use paxos_core::{
-    Acceptor, Applied, Effect, Election, Envelope, EventBuffer, FrameworkVersion, Input, Learner,
-    LocalMessage, Membership, NodeId, Page, Position, Proposer, Recovered, Replica, Role, RoleKind,
-    Slot, SnapshotSchedule, SnapshotSync, Status, Time, TopicFilter, Undecodable, Upkeep, Value,
+    Acceptor, Effect, Election, Envelope, FrameworkVersion, Input, Learner, LocalMessage,
+    Membership, NodeId, Position, Proposer, Role, RoleKind, Slot, Status, Time, TopicFilter, Value,
 };
 
 use super::services::Services;

@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use derive_more::AddAssign;
-use paxos_actors::internal::{MessageAdmission, MessageRoute, NodeLoad, QueueLimits};
-use paxos_actors::log::DiskSpace;
+use paxos_actors::internal::{DiskSpace, MessageAdmission, MessageRoute, NodeLoad, QueueLimits};
 use paxos_core::{Envelope, NodeId, Random};
 use serde::{Deserialize, Serialize};
 

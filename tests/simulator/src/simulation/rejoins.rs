@@ -6,10 +6,11 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use paxos_actors::log::{DataIdentity, MemoryDisk, format_for_rejoin};
+use paxos_actors::internal::{DataIdentity, MemoryDisk, format_for_rejoin};
+use paxos_core::internal::{Life, Reconfigure, Recovered};
 use paxos_core::{
-    Ballot, Configurations, Envelope, FrameworkVersion, LearnerMessage, Life, Message, NodeId,
-    ProposerMessage, Reconfigure, Recovered, Slot,
+    Ballot, Configurations, Envelope, FrameworkVersion, LearnerMessage, Message, NodeId,
+    ProposerMessage, Slot,
 };
 
 use super::events::Event;

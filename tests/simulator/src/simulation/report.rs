@@ -5,7 +5,8 @@ use std::hash::{Hash, Hasher};
 use std::time::Duration;
 
 use derive_more::AddAssign;
-use paxos_core::{Life, NodeId, Time};
+use paxos_core::internal::Life;
+use paxos_core::{NodeId, Time};
 use serde::{Deserialize, Serialize};
 
 use super::adaptation::AdaptationCounts;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use paxos_actors::messages::{ApplyInput, QueryRequest};
+use paxos_actors::internal::{ApplyInput, QueryRequest};
 use paxos_core::{Envelope, Message, NodeId, Proposal, ReadLevel, Rejection, Slot, Time};
 
 use super::client::{Client, ClientOperation, KEY_ONE_IN};

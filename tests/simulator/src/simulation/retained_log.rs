@@ -1,7 +1,7 @@
 //! Serves trimmed slots from the simulated disks, with the production reader and retention.
 
-use paxos_actors::log::LogReaderId;
-use paxos_core::protocol::LogFetch;
+use paxos_actors::internal::LogReaderId;
+use paxos_core::internal::LogFetch;
 use paxos_core::{NodeId, Random};
 
 use super::plan::Plan;

@@ -4,10 +4,9 @@ use std::hash::Hash;
 use std::time::Duration;
 
 use paxos_actors::internal::MessageAdmission;
-use paxos_core::upkeep::UpkeepInput;
+use paxos_core::internal::{ElectionMessage, Life, UpkeepInput};
 use paxos_core::{
-    Effect, ElectionMessage, Envelope, Input, Life, LocalMessage, Message, NodeId, Persist,
-    RoleKind, receivers,
+    Effect, Envelope, Input, LocalMessage, Message, NodeId, Persist, RoleKind, receivers,
 };
 
 use super::events::Event;

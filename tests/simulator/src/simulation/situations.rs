@@ -3,10 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use paxos_core::{
-    Ballot, Envelope, LocalMessage, Message, NodeId, ProposerMessage, Replica, Resignation, Slot,
-    Value,
-};
+use paxos_core::internal::{Replica, Resignation};
+use paxos_core::{Ballot, Envelope, LocalMessage, Message, NodeId, ProposerMessage, Slot, Value};
 
 use super::services::Services;
 

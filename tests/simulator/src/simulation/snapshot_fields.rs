@@ -1,8 +1,8 @@
 //! The fields of a replica's snapshot, for planted bugs and scenarios that change a state. If the
 //! format changes, decoding fails and the test panics.
 
-use paxos_core::legacy::keyed_replies::KeyedReplies;
-use paxos_core::{Ballot, Configurations, Replica, SessionId, Slot, Time, VersionEnvelope};
+use paxos_core::internal::{KeyedReplies, Replica, VersionEnvelope};
+use paxos_core::{Ballot, Configurations, SessionId, Slot, Time};
 use serde::{Deserialize, Serialize};
 
 use super::services::Services;

@@ -3,13 +3,11 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use paxos_actors::log::ChunkResult;
-use paxos_core::internal::CommandPlace;
-use paxos_core::upkeep::UpkeepInput;
-use paxos_core::{
-    Envelope, LocalMessage, Manifest, Message, NodeId, Replica, Slot, SnapshotMessage, StateDigest,
-    Value,
+use paxos_actors::internal::ChunkResult;
+use paxos_core::internal::{
+    CommandPlace, Manifest, Replica, SnapshotMessage, StateDigest, UpkeepInput,
 };
+use paxos_core::{Envelope, LocalMessage, Message, NodeId, Slot, Value};
 
 use super::events::Event;
 use super::old_disks::point_of;

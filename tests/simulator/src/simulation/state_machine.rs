@@ -3,10 +3,8 @@
 
 use std::time::Duration;
 
-use paxos_actors::internal::{Applier, ApplyOutput, ApplyStep, ApplyTimer};
-use paxos_actors::messages::ApplyInput;
-use paxos_core::internal::{DropGate, DropMessage, DropOutput};
-use paxos_core::upkeep::UpkeepInput;
+use paxos_actors::internal::{Applier, ApplyInput, ApplyOutput, ApplyStep, ApplyTimer};
+use paxos_core::internal::{DropGate, DropMessage, DropOutput, UpkeepInput};
 use paxos_core::{Effect, NodeId};
 
 use super::apply_host::ReplicaOutput;

@@ -4,11 +4,12 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use paxos_core::internal::{CommandBasis, ReadMemo, RecordedRead};
-use paxos_core::service::batch::Commands;
+use paxos_core::internal::{
+    ClusterEntry, CommandBasis, Commands, KeyLimits, KeyLimitsChange, Operation, Outcome, ReadMemo,
+    RecordedRead,
+};
 use paxos_core::{
-    ClusterEntry, Envelope, FrameworkVersion, IdempotencyKey, KeyLimits, KeyLimitsChange,
-    LocalMessage, NodeId, Operation, Outcome, Proposal, ReadLevel, Slot,
+    Envelope, FrameworkVersion, IdempotencyKey, LocalMessage, NodeId, Proposal, ReadLevel, Slot,
 };
 use paxos_machines::partitions::{Shape, cut_links};
 

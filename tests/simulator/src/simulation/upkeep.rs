@@ -1,4 +1,4 @@
-//! Drives the [`Upkeep`](paxos_core::Upkeep) of each node: readings, inputs, effects and one timer.
+//! Drives the [`Upkeep`](paxos_core::internal::Upkeep) of each node: readings, inputs, effects and one timer.
 //!
 //! A node with version 1 of the framework has one too, but without extended messages, measured
 //! timers or a priority.
@@ -6,11 +6,10 @@
 use std::hash::Hash;
 use std::time::Duration;
 
-use paxos_core::upkeep::{Readings, UpkeepEffect, UpkeepInput};
-use paxos_core::{
-    ElectionMessage, Envelope, FrameworkVersion, Input, Measurements, Message, NodeId, Time,
-    UpkeepMessage,
+use paxos_core::internal::{
+    ElectionMessage, Measurements, Readings, UpkeepEffect, UpkeepInput, UpkeepMessage,
 };
+use paxos_core::{Envelope, FrameworkVersion, Input, Message, NodeId, Time};
 
 use super::events::Event;
 use super::links::arbitrary_measurement;

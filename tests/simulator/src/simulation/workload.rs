@@ -2,8 +2,8 @@
 //! from the log to the checkers of that service.
 
 use bytes::Bytes;
-use paxos_core::service::batch::Commands;
-use paxos_core::{Event, Operation, Outcome, Random, SessionId, Slot, StateMachine, Value};
+use paxos_core::internal::{Commands, Operation, Outcome};
+use paxos_core::{Event, Random, SessionId, Slot, StateMachine, Value};
 
 use super::chat_requests::ChatRequest;
 use super::client::Client;

@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{Hash, Hasher};
 use std::time::Duration;
 
-use paxos_core::{Effect, Membership, NodeId, Random, Slot, Synced, Time};
+use paxos_core::internal::Synced;
+use paxos_core::{Effect, Membership, NodeId, Random, Slot, Time};
 use paxos_machines::partitions::CutLinks;
 use rustc_hash::FxHasher;
 

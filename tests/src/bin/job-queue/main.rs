@@ -9,7 +9,8 @@ use std::env;
 use std::process::ExitCode;
 
 use clap::Subcommand;
-use paxos_actors::{Context, Encoding, RestoreError, StateMachine};
+use paxos_actors::service::RestoreError;
+use paxos_actors::{Context, Encoding, StateMachine};
 use paxos_app::exit::Exit;
 use paxos_app::options::Common;
 use paxos_app::output::Output;

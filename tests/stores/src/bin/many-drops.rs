@@ -13,11 +13,11 @@ use std::time::Duration;
 
 use clap::{Parser, ValueEnum};
 use counter::{Answer, CounterError, Query};
-use paxos_actors::{
-    CLUSTER_FILE, ClientError, ClientOf, InitOptions, Node, NodeId, NodeOf, OnDisk, Position,
-    StateMachine, TopicFilter,
-};
-use paxos_app::ports::free_addresses;
+use paxos_actors::client::{ClientError, TopicFilter};
+use paxos_actors::node::bootstrap::{CLUSTER_FILE, InitOptions};
+use paxos_actors::service::Position;
+use paxos_actors::{ClientOf, Node, NodeId, NodeOf, OnDisk, StateMachine};
+use paxos_app::internal::free_addresses;
 use paxos_kv::KvStore;
 use paxos_sqlite::SqlStore;
 use paxos_test_stores::Command;
@@ -103,7 +103,7 @@ async fn main() -> Outcome {
 
 async fn run<S: Counting>(drops: u64) -> Outcome {
     let home = tempfile::tempdir()?;
-    paxos_actors::init::<S>(&InitOptions::new(home.path(), free_addresses(3)?))?;
+    paxos_actors::node::bootstrap::init::<S>(&InitOptions::new(home.path(), free_addresses(3)?))?;
     let progress = Arc::new(DropProgress {
         turns: Semaphore::new(0),
         acknowledged: AtomicU64::new(0),

@@ -1,7 +1,8 @@
 //! Crashes the database of a service between its commands and their commit, and delays its exports.
 
-use paxos_actors::Database;
-use paxos_core::{Replica, StateMachine};
+use paxos_actors::internal::Database;
+use paxos_core::StateMachine;
+use paxos_core::internal::Replica;
 
 use super::script::{Action, Script};
 use crate::driver::empty_replica;

@@ -1,7 +1,7 @@
 //! Runs a script on a new replica, and compares what replicas show.
 
-use paxos_core::encoding::ContentHash;
-use paxos_core::{Event, Outcome, Replica, StateMachine};
+use paxos_core::internal::{ContentHash, Outcome, Replica};
+use paxos_core::{Event, StateMachine};
 use serde::Serialize;
 use serde_json::{Value, json};
 

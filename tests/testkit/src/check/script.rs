@@ -3,9 +3,9 @@
 use std::mem::take;
 
 use bytes::Bytes;
-use paxos_actors::LoggedCommand;
-use paxos_core::service::values::decode_request;
-use paxos_core::{Random, StateMachine, Value, format_duration};
+use paxos_actors::internal::LoggedCommand;
+use paxos_core::internal::{decode_request, format_duration};
+use paxos_core::{Random, StateMachine, Value};
 
 use super::steps::Step;
 use crate::finding::Finding;

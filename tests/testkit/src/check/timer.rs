@@ -1,7 +1,7 @@
 //! Finds a timer that fires for ever.
 
-use paxos_core::encoding::ContentHash;
-use paxos_core::{Replica, StateMachine, Time, Value};
+use paxos_core::internal::{ContentHash, Replica};
+use paxos_core::{StateMachine, Time, Value};
 
 use crate::finding::{Finding, FindingKind};
 use crate::json::{json_of_state, shown};

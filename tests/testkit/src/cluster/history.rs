@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use paxos_actors::NodeStep;
-use paxos_core::encoding::marks::printable;
+use paxos_actors::driver::NodeStep;
+use paxos_core::internal::printable;
 use paxos_core::{Ballot, NodeId, Slot, Time, Value};
 use paxos_machines::{Monitor, Trace};
 

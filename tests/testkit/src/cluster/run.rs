@@ -8,9 +8,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use paxos_actors::{Client, LoggedCommand, NodeHandle};
-use paxos_core::encoding::marks;
-use paxos_core::{Configurations, Membership, NodeId, Outcome, Random, Replica, StateMachine};
+use paxos_actors::internal::LoggedCommand;
+use paxos_actors::{Client, NodeHandle};
+use paxos_core::internal::{Outcome, Replica, marks};
+use paxos_core::{Configurations, Membership, NodeId, Random, StateMachine};
 use paxos_machines::{
     ClusterSpec, Conditions, FaultCounts, FaultInjector, FaultKind, FaultPlan, Printed, Trace,
     VirtualCluster, in_virtual_time, node_address,

@@ -4,7 +4,8 @@ use std::cell::Cell;
 use std::time::Duration;
 use std::{env, process};
 
-use paxos_actors::{Context, RestoreError, StateMachine, Time};
+use paxos_actors::service::RestoreError;
+use paxos_actors::{Context, StateMachine, Time};
 use paxos_core::FrameworkVersion;
 use paxos_testkit::{Finding, FindingKind, check};
 use serde::{Deserialize, Serialize};

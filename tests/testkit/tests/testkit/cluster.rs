@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use paxos_actors::{Client, Context, ReadLevel, StateMachine};
+use paxos_actors::client::ReadLevel;
+use paxos_actors::{Client, Context, StateMachine};
 use paxos_testkit::{ClusterCheck, ClusterFault, FindingKind, OutsideWorld, cluster};
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;

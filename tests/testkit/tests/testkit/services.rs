@@ -3,7 +3,8 @@
 use std::collections::{HashMap, HashSet};
 use std::time::{Duration, SystemTime};
 
-use paxos_actors::{Context, SessionId, StateMachine, Time};
+use paxos_actors::service::SessionId;
+use paxos_actors::{Context, StateMachine, Time};
 use paxos_testkit::Random;
 use serde::{Deserialize, Serialize};
 

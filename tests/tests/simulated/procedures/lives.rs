@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use paxos_actors::log::{MemoryDisk, SECTOR};
+use paxos_actors::internal::{MemoryDisk, SECTOR};
 use paxos_core::MemberRole::{Voter, Witness};
 use paxos_core::NodeId;
 use paxos_machines::{ClusterSpec, address_of, in_virtual_time};

@@ -3,11 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use paxos_actors::NodeStep;
-use paxos_actors::log::MemoryDisk;
-use paxos_core::{
-    Ballot, Life, Member, MemberRole, Membership, NodeId, Quorums, Slot, Time, Value,
-};
+use paxos_actors::driver::NodeStep;
+use paxos_actors::internal::MemoryDisk;
+use paxos_core::internal::{Life, Quorums};
+use paxos_core::{Ballot, Member, MemberRole, Membership, NodeId, Slot, Time, Value};
 use paxos_machines::{
     ClusterSpec, LinkProfile, Monitor, Printed, Trace, VirtualCluster, node_address,
 };

@@ -7,10 +7,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::Duration;
 
-use paxos_core::MemberRole::{self, Learner, Voter, Witness};
-use paxos_core::{Membership, NodeId, Quorums, Random};
+use paxos_core::MemberRole::{Learner, Voter, Witness};
+use paxos_core::internal::Quorums;
+use paxos_core::{MemberRole, Membership, NodeId, Random};
 use paxos_machines::{NODES_MAX, in_virtual_time, node_address};
-use paxos_net::client::StopRisk;
+use paxos_net::internal::StopRisk;
 use paxos_tests::short_or_full;
 use tokio::time::Instant;
 

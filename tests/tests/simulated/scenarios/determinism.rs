@@ -2,9 +2,8 @@
 
 use std::collections::HashMap;
 
-use paxos_core::{
-    Configurations, Context, Membership, NodeId, Operation, Replica, SessionId, StateMachine,
-};
+use paxos_core::internal::{Operation, Replica};
+use paxos_core::{Configurations, Context, Membership, NodeId, SessionId, StateMachine};
 use paxos_simulator::checkers::replication::Replication;
 use serde::{Deserialize, Serialize};
 

@@ -1,6 +1,7 @@
 //! Scenarios of snapshot transfers while senders and receivers fail.
 
-use paxos_core::{FrameworkVersion, SnapshotSyncOptions};
+use paxos_core::FrameworkVersion;
+use paxos_core::internal::SnapshotSyncOptions;
 use paxos_simulator::simulation::cluster::Cluster;
 use paxos_simulator::simulation::{Plan, run_with};
 use paxos_tests::short_or_full;

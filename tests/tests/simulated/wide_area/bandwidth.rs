@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use paxos_actors::{CongestionControl, TimerMode};
+use paxos_actors::client::CongestionControl;
+use paxos_actors::config::TimerMode;
 use paxos_core::NodeId;
 use paxos_virtual::{ByteBudget, Demand, LinkProfile, PaddedAdd, PaddedSum, in_virtual_time};
 use tokio::task::JoinSet;

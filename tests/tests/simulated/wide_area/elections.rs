@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use paxos_actors::TimerMode;
+use paxos_actors::config::TimerMode;
 use paxos_core::NodeId;
 use paxos_virtual::{LinkProfile, in_virtual_time};
 use tokio::time::Instant;

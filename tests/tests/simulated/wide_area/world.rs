@@ -5,11 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use paxos_actors::NodeStep;
-use paxos_core::{
-    AcceptorMessage, ClusterEntry, ElectionMessage, LocalMessage, Message, NodeId, ProposerMessage,
-    RoundId, Slot, SnapshotMessage, Value,
-};
+use paxos_actors::driver::NodeStep;
+use paxos_core::internal::{ClusterEntry, ElectionMessage, RoundId, SnapshotMessage};
+use paxos_core::{AcceptorMessage, LocalMessage, Message, NodeId, ProposerMessage, Slot, Value};
 use paxos_net::Client;
 use paxos_virtual::{
     Cluster, CounterKind, LinkProfile, PaddedAdd, PaddedSum, Printed, Setup, Trace,

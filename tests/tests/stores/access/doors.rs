@@ -6,15 +6,15 @@ use std::fmt::Debug;
 use std::fs;
 use std::path::Path;
 
-use paxos_actors::{Client, ClientError, NodeBuilder, OnDisk, StateMachine, Watched};
-use paxos_core::encoding::marks;
-use paxos_core::internal::CommandPlace;
+use paxos_actors::client::{ClientError, Watched};
+use paxos_actors::{Client, NodeBuilder, OnDisk, StateMachine};
+use paxos_core::internal::{CommandPlace, LeaseChange, Operation, Outcome, marks};
 use paxos_core::{
-    Encoding, IdempotencyKey, LeaseChange, Membership, NodeId, Operation, Outcome, Position,
-    ReadLevel, Slot, TopicFilter,
+    Encoding, IdempotencyKey, Membership, NodeId, Position, ReadLevel, Slot, TopicFilter,
 };
 use paxos_kv::KvStore;
-use paxos_net::protocol::{Call, ClientRequest, MembershipRequest, Refused, Response, VERSION};
+use paxos_net::internal::{Call, ClientRequest, MembershipRequest, Response, VERSION};
+use paxos_net::protocol::Refused;
 use paxos_sqlite::SqlStore;
 use serde::de::DeserializeOwned;
 

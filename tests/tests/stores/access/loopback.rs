@@ -7,7 +7,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::os::unix::process::CommandExt;
 use std::process::{Command, Stdio};
 
-use paxos_actors::NodeSettings;
+use paxos_actors::config::NodeSettings;
 use rustix::process::geteuid;
 
 use super::doors::{OpenTo, PATHS};

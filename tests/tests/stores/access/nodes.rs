@@ -9,15 +9,14 @@ use std::time::Duration;
 
 use actix_web::HttpResponse;
 use actix_web::web::get;
+use paxos_actors::client::{ClientConfig, ClientError, Credentials, ReadLevel, TopicFilter};
+use paxos_actors::config::ClusterFile;
 use paxos_actors::http::{HttpCaller, HttpError, HttpLogin, Routes};
 use paxos_actors::internal::load_authority;
-use paxos_actors::{
-    Client, ClientConfig, ClientError, ClusterFile, Credentials, InitOptions, Node, NodeBuilder,
-    NodeHandle, NodeId, ReadLevel, StateMachine, TopicFilter, init,
-};
-use paxos_app::ports::free_addresses;
-use paxos_net::protocol::ClientRequest;
-use paxos_net::{Authority, Identity};
+use paxos_actors::node::bootstrap::{InitOptions, init};
+use paxos_actors::{Client, Node, NodeBuilder, NodeHandle, NodeId, StateMachine};
+use paxos_app::internal::free_addresses;
+use paxos_net::internal::{Authority, ClientRequest, Identity};
 use paxos_tests::processes::raw::{RawClient, RawConnection, tls_config};
 use paxos_tests::processes::wait::TIMEOUT;
 use rustls::{ClientConnection, StreamOwned};

@@ -1,8 +1,10 @@
 //! The stored reads of a route, on a store with threads for queries.
 
 use actix_web::web::post;
+use paxos_actors::OnDisk;
+use paxos_actors::client::{ClientError, ReadLevel};
 use paxos_actors::http::{HttpCaller, HttpError, Routes};
-use paxos_actors::{ClientError, IdempotencyKey, OnDisk, ReadLevel, Rejection};
+use paxos_actors::service::{IdempotencyKey, Rejection};
 use paxos_core::internal::ReadMemo;
 use paxos_kv::KvStore;
 

@@ -3,10 +3,13 @@
 use std::convert::identity;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use paxos_actors::http::USER_NAME_MAX;
-use paxos_actors::{Client, ClientError, IdempotencyKey, Position, Rejection, Watched};
+use paxos_actors::Client;
+use paxos_actors::client::{ClientError, Watched};
+use paxos_actors::internal::USER_NAME_MAX;
+use paxos_actors::service::{IdempotencyKey, Position, Rejection};
 use paxos_core::{Encoding, FrameworkVersion};
-use paxos_net::protocol::{Call, ClientRequest, Refused, Response};
+use paxos_net::internal::{Call, ClientRequest, Response};
+use paxos_net::protocol::Refused;
 
 use super::club::{Club, Command};
 use super::nodes::{HttpAnswer, HttpSender, NODE_TOKEN, Nodes, news, post, settled, until};

@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::panic::resume_unwind;
 use std::time::Duration;
 
-use paxos_core::{ClusterId, Context, StateMachine};
+use paxos_core::internal::ClusterId;
+use paxos_core::{Context, StateMachine};
 use serde::{Deserialize, Serialize};
 
 /// The service panics at this command.

@@ -3,12 +3,12 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use paxos_actors::internal::FoundingCommand;
-use paxos_actors::log::SnapshotContent;
-use paxos_core::{ClusterId, MemberRole, Replica, StateMachine};
+use paxos_actors::internal::{FoundingCommand, SnapshotContent};
+use paxos_core::internal::{ClusterId, Replica};
+use paxos_core::{MemberRole, StateMachine};
 use paxos_machines::{Host, address_of_client};
-use paxos_net::protocol::MembersReport;
-use paxos_net::{Client, ClientConfig, ClientError, Network};
+use paxos_net::internal::{MembersReport, Network};
+use paxos_net::{Client, ClientConfig, ClientError};
 use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::Instant;
 

@@ -10,17 +10,11 @@ use std::time::Duration;
 use std::{fs, io};
 
 use parking_lot::Mutex;
-use paxos_actors::clock::{Clock, RuntimeClock};
-use paxos_actors::log::MemoryDisk;
+use paxos_actors::internal::{Clock, MemoryDisk, RuntimeClock};
 use paxos_core::NodeId;
 use paxos_machines::{Host, Switch, Trace, node_address};
-use paxos_net::authority::KeyKind;
-use paxos_net::client::PeerAccess;
-use paxos_net::identity::ANY_CLUSTER;
-use paxos_net::internal::derive_authority;
-use paxos_net::pki::ClusterSecret;
-use paxos_net::wire::PeerList;
-use paxos_net::{Entropy, Identity, Network};
+use paxos_net::internal::{ANY_CLUSTER, Entropy, Identity, KeyKind, Network, derive_authority};
+use paxos_net::{ClusterSecret, PeerAccess, PeerList};
 use tempfile::TempDir;
 
 use super::history::History;

@@ -7,8 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use flate2::read::MultiGzDecoder;
-use paxos_actors::internal::{BackupManifest, MANIFEST, STATE, Spool, private_folder};
-use paxos_actors::log::Staging;
+use paxos_actors::internal::{BackupManifest, MANIFEST, STATE, Spool, Staging, private_folder};
 use tempfile::TempDir;
 
 use super::files::{CheckedBackup, damaged, parse_manifest};

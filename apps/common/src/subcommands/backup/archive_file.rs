@@ -8,8 +8,7 @@ use std::path::{Path, PathBuf};
 
 use flate2::Compression;
 use flate2::write::GzEncoder;
-use paxos_actors::internal::{BackupManifest, Spool, claim_folder};
-use paxos_actors::log::Staging;
+use paxos_actors::internal::{BackupManifest, Spool, Staging, claim_folder};
 
 use super::archive::{manifest_in, write_archive};
 use super::files::keep_file_out_of_git;

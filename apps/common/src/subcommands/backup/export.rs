@@ -6,10 +6,9 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use paxos_actors::internal::write_plain_file;
-use paxos_actors::internal::{Spool, claim_folder};
+use paxos_actors::internal::{Spool, claim_folder, write_plain_file};
 use paxos_core::StateMachine;
-use paxos_core::service::replica::service_of_snapshot;
+use paxos_core::internal::service_of_snapshot;
 use serde::Serialize;
 use tempfile::TempPath;
 

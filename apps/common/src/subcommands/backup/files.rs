@@ -5,11 +5,9 @@ use std::fs::File;
 use std::io::{self, ErrorKind, Read};
 use std::path::Path;
 
-use paxos_actors::internal::{BackupManifest, Spool};
-use paxos_actors::log::{SnapshotContent, Snapshots};
-use paxos_core::internal::without_bom;
-use paxos_core::service::replica::LogCursor;
-use paxos_core::{ClusterId, Slot};
+use paxos_actors::internal::{BackupManifest, SnapshotContent, Snapshots, Spool};
+use paxos_core::Slot;
+use paxos_core::internal::{ClusterId, LogCursor, without_bom};
 
 use super::moment::DatedSlot;
 use paxos_net::internal::keep_out_of_git;

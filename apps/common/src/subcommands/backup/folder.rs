@@ -8,9 +8,8 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use paxos_core::internal::without_bom;
-use paxos_core::service::replica::LogCursor;
-use paxos_core::{ClusterId, Slot};
+use paxos_core::Slot;
+use paxos_core::internal::{ClusterId, LogCursor, without_bom};
 use serde::{Deserialize, Serialize};
 use tempfile::TempDir;
 

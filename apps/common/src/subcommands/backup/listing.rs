@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use jiff::SignedDuration;
-use paxos_actors::LoggedCommand;
+use paxos_actors::internal::LoggedCommand;
 use paxos_core::internal::{
     CommandPlace, LoggedVerdicts, drops_in_snapshot, original_snapshot, original_value,
+    service_of_snapshot,
 };
-use paxos_core::service::replica::service_of_snapshot;
 use paxos_core::{Slot, StateMachine};
 use serde::Serialize;
 

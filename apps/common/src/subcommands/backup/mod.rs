@@ -16,7 +16,7 @@ mod plain_file;
 mod restore;
 mod restore_source;
 mod rewind;
-mod slot_file;
+pub(crate) mod slot_file;
 mod trial;
 mod verify;
 mod walk;
@@ -46,7 +46,6 @@ use crate::cli::progress::Progress;
 use crate::subcommands::snapshot::decode_state;
 
 #[doc(hidden)]
-pub use self::slot_file::decode_slot_frame;
 
 type DecodeState = fn(&[u8]) -> Result<(), RestoreError>;
 
@@ -111,19 +110,6 @@ pub struct BackupCommand {
 }
 
 impl BackupCommand {
-    /// Copies a snapshot that contains every command acknowledged before, or with
-    /// `--without-quorum` the newest state that can be reached.
-    ///
-    /// # Errors
-    /// See [`paxos_net::ClientError`]. Also if no quorum answers, if the certificate is not an
-    /// administrator's, or if the folder is not empty. In these cases nothing is written.
-    pub fn run(&self, output: &Output) -> anyhow::Result<Exit> {
-        if self.commands {
-            return Err(Fault::usage("--commands needs the program of the service").into());
-        }
-        self.run_with(output, |_| Ok(()), trial::skip)
-    }
-
     /// Like [`BackupCommand::run`], and checks that the service `S` decodes the copy.
     ///
     /// # Errors

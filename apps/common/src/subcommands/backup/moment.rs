@@ -5,8 +5,7 @@ use std::str::FromStr;
 use std::time::{Duration, UNIX_EPOCH};
 
 use jiff::Timestamp;
-use paxos_core::internal::LogClocks;
-use paxos_core::service::replica::LogCursor;
+use paxos_core::internal::{LogClocks, LogCursor};
 use paxos_net::internal::CLOCK_TOLERANCE;
 use serde::{Serialize, Serializer};
 

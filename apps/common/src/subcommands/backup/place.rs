@@ -179,7 +179,7 @@ mod tests {
             assert_eq!(Exit::of(&error), Exit::Disk);
             format!("{error:#}")
         };
-        let manifest = BackupManifest::new(paxos_core::ClusterId(7), 9, 3, true);
+        let manifest = BackupManifest::new(paxos_core::internal::ClusterId(7), 9, 3, true);
         fs::write(folder.path().join(MANIFEST), serde_json::to_vec(&manifest).unwrap()).unwrap();
         assert!(damage().contains("state.snap is damaged"));
         fs::write(folder.path().join(STATE), b"abc").unwrap();

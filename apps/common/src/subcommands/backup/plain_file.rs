@@ -6,7 +6,8 @@ use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};
 
 use paxos_actors::internal::{PlainFileCounts, read_plain_file};
-use paxos_core::{ClusterId, StateMachine};
+use paxos_core::StateMachine;
+use paxos_core::internal::ClusterId;
 
 use super::archive::{HEADER_BYTES, is_archive, is_part_of_backup};
 use super::files::CheckedBackup;

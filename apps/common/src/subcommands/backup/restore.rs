@@ -5,12 +5,13 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
+use paxos_actors::config::ClusterFile;
 use paxos_actors::internal::{PlainFileCounts, claim_folder, private_folder};
-use paxos_actors::{ClusterFile, InitOptions, Preset};
-use paxos_core::{ClusterId, NodeId, StateMachine};
-use paxos_net::client::{Client, ClientConfig, ClientError};
-use paxos_net::pki::Variables;
-use paxos_net::{Authority, Credentials, Identity};
+use paxos_actors::node::bootstrap::{InitOptions, Preset};
+use paxos_core::internal::ClusterId;
+use paxos_core::{NodeId, StateMachine};
+use paxos_net::internal::{Authority, Identity};
+use paxos_net::{Client, ClientConfig, ClientError, Credentials, Variables};
 use serde::Serialize;
 
 use super::conversion::StateConversion;
@@ -92,16 +93,6 @@ enum StateOrigin {
 }
 
 impl RestoreCommand {
-    /// Founds a cluster with the state of the backup on the waiting hosts. With `--nodes`, it
-    /// creates the files of one, with the default settings of its service.
-    ///
-    /// # Errors
-    /// If the backup is damaged, if a process answers at one of the addresses, or if the folder
-    /// already contains a cluster. See also [`paxos_actors::InitError`].
-    pub fn run<S: StateMachine>(&self, preset: Preset, output: &Output) -> anyhow::Result<Exit> {
-        self.run_with::<S>(preset, None, output)
-    }
-
     pub(crate) fn run_with<S: StateMachine>(
         &self,
         preset: Preset,
@@ -125,8 +116,12 @@ impl RestoreCommand {
         let options = InitOptions { preset, ..InitOptions::new(dir, self.nodes.clone()) };
         let step = format!("checking the state and writing it for {} nodes", self.nodes.len());
         let progress = Progress::start(output, step, None);
-        let (cluster, membership) =
-            paxos_actors::init_from_file::<S>(&options, &extended, &content, snapshot.rewound()?)?;
+        let (cluster, membership) = paxos_actors::internal::init_from_file::<S>(
+            &options,
+            &extended,
+            &content,
+            snapshot.rewound()?,
+        )?;
         drop(progress);
         if let Some(warning) = untested {
             output.message(format_args!("warning: {warning}"));

@@ -3,11 +3,9 @@
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
-use paxos_actors::StartError;
-use paxos_actors::internal::has_database;
-use paxos_actors::log::{LockError, OpenError};
-use paxos_actors::node::StoppedNode;
-use paxos_core::service::replica::service_of_snapshot;
+use paxos_actors::config::StartError;
+use paxos_actors::internal::{LockError, OpenError, StoppedNode, has_database};
+use paxos_core::internal::service_of_snapshot;
 use paxos_core::{Slot, StateMachine};
 
 use super::archive::{StoredBackup, read_archive};

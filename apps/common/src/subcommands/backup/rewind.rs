@@ -2,10 +2,10 @@
 
 use std::path::{Path, PathBuf};
 
-use paxos_actors::InitError;
-use paxos_actors::node::{LogReplay, LogReplayError};
+use paxos_actors::internal::{LogReplay, LogReplayError};
+use paxos_actors::node::bootstrap::InitError;
 use paxos_core::StateMachine;
-use paxos_core::service::replica::{LogCursor, service_of_snapshot};
+use paxos_core::internal::{LogCursor, service_of_snapshot};
 
 use super::dates::{DatePlace, SEE_RANGE};
 use super::folder::BackupFolder;

@@ -4,8 +4,8 @@
 
 use std::time::Duration;
 
-use paxos_core::internal::HistoryMark;
-use paxos_core::{ClusterId, Slot, Value};
+use paxos_core::internal::{ClusterId, HistoryMark};
+use paxos_core::{Slot, Value};
 use ring::digest::{SHA256, digest};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -179,7 +179,8 @@ fn take_frame<T: DeserializeOwned, A: DeserializeOwned>(
 
 #[cfg(test)]
 mod tests {
-    use paxos_core::{Ballot, Batch, Time};
+    use paxos_core::internal::Batch;
+    use paxos_core::{Ballot, Time};
     use proptest::collection::vec;
     use proptest::prelude::{any, proptest};
     use proptest::sample::Index;

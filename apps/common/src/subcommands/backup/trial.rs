@@ -3,8 +3,8 @@
 use std::path::Path;
 
 use paxos_actors::internal::{TrialFailure, try_import, uses_database};
-use paxos_core::service::replica::service_of_snapshot;
-use paxos_core::{FrameworkVersion, RestoreError, StateMachine, VersionEnvelope};
+use paxos_core::internal::{VersionEnvelope, service_of_snapshot};
+use paxos_core::{FrameworkVersion, RestoreError, StateMachine};
 
 use super::files::CheckedBackup;
 use crate::cli::exit::{Exit, Fault};
@@ -54,11 +54,6 @@ pub(super) fn import<S: StateMachine>(
             Err(Fault::new(Exit::Disk, text))
         }
     }
-}
-
-/// The [`StateTrial`] of a program that does not know the service.
-pub(super) fn skip(_: &mut CheckedBackup, _: &Path) -> Result<Option<String>, Fault> {
-    Ok(Some(undecoded("that needs the program of the service")))
 }
 
 fn undecoded(why: &str) -> String {

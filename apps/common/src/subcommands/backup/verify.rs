@@ -4,9 +4,8 @@ use std::collections::BTreeSet;
 use std::env::temp_dir;
 use std::path::Path;
 
-use paxos_core::internal::HistoryMark;
-use paxos_core::service::replica::LogCursor;
-use paxos_core::{ClusterId, Slot};
+use paxos_core::Slot;
+use paxos_core::internal::{ClusterId, HistoryMark, LogCursor};
 use serde::Serialize;
 
 use super::archive::StoredBackup;

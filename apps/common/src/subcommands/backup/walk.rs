@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use paxos_core::service::replica::LogCursor;
+use paxos_core::internal::LogCursor;
 use paxos_core::{Slot, Value};
 
 use super::folder::BackupFolder;

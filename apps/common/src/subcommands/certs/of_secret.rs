@@ -6,13 +6,12 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::time::Duration;
 
-use paxos_actors::CLUSTER_FILE;
-use paxos_actors::internal::{AUTHORITY_FOLDER, check_is_empty};
-use paxos_net::authority::{KeyKind, LEAF_LIFE};
-use paxos_net::identity::ANY_CLUSTER;
-use paxos_net::internal::{SecretAuthority, derive_authority};
-use paxos_net::pki::{ClusterSecret, Variables};
-use paxos_net::{ClientError, Credentials, Identity, IdentityRole};
+use paxos_actors::internal::check_is_empty;
+use paxos_actors::node::bootstrap::{AUTHORITY_FOLDER, CLUSTER_FILE};
+use paxos_net::internal::{
+    ANY_CLUSTER, Identity, IdentityRole, KeyKind, LEAF_LIFE, SecretAuthority, derive_authority,
+};
+use paxos_net::{ClientError, ClusterSecret, Credentials, Variables};
 
 use crate::cli::exit::{Exit, Fault};
 use crate::cli::options::Common;

@@ -8,7 +8,8 @@ use std::thread;
 use std::time::Duration;
 
 use clap::Args;
-use paxos_net::client::{Client, ClusterObserver, Overview};
+use paxos_net::Client;
+use paxos_net::internal::{ClusterObserver, Overview};
 use ratatui::DefaultTerminal;
 use ratatui::crossterm::event::{self, Event, KeyCode, KeyEventKind, KeyModifiers};
 use tokio::sync::{mpsc, watch};

@@ -1,7 +1,7 @@
 //! Draws the state of a cluster.
 
 use paxos_net::Symptom;
-use paxos_net::client::{Failover, NodeView, Overview};
+use paxos_net::internal::{Failover, NodeView, Overview};
 use ratatui::Frame;
 use ratatui::layout::{Constraint, Layout};
 use ratatui::style::{Color, Modifier, Style, Stylize};
@@ -200,7 +200,7 @@ fn slots(node: &NodeView, last: u64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use paxos_net::client::ClusterStatus;
+    use paxos_net::internal::ClusterStatus;
     use ratatui::Terminal;
     use ratatui::backend::TestBackend;
 

@@ -10,14 +10,15 @@ use std::sync::Arc;
 
 use anyhow::Context;
 use clap::Args;
+use paxos_actors::config::{ClusterFile, StartError};
 use paxos_actors::database::DatabaseError;
-use paxos_actors::{
-    CLUSTER_FILE, ClusterFile, Failure, InitOptions, NodeConfig, NodeHandle, Preset, StartError,
-    node_folder,
-};
+use paxos_actors::internal::node_folder;
+use paxos_actors::node::Failure;
+use paxos_actors::node::bootstrap::{CLUSTER_FILE, InitOptions, Preset};
+use paxos_actors::{NodeConfig, NodeHandle};
 use paxos_core::{NodeId, StateMachine};
-use paxos_net::pki::{VariableError, Variables};
-use paxos_net::protocol::PeerRefusal;
+use paxos_net::internal::PeerRefusal;
+use paxos_net::{VariableError, Variables};
 use serde::Serialize;
 use tokio::task::JoinSet;
 
@@ -100,7 +101,7 @@ impl DevCommand {
         paxos_actors::internal::show_commands();
         if self.is_new()? {
             let options = InitOptions { preset, ..InitOptions::new(&self.dir, self.addresses()?) };
-            self.add_http(paxos_actors::init::<S>(&options)?)?;
+            self.add_http(paxos_actors::node::bootstrap::init::<S>(&options)?)?;
         }
         let configs = self.configs()?;
         let never_drops = self.never_drops()?;

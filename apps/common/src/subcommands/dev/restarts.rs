@@ -9,9 +9,7 @@ use std::time::Duration;
 use std::{env, fs, io};
 
 use anyhow::Context;
-use paxos_actors::bootstrap::DATA;
-use paxos_actors::internal::StoredGate;
-use paxos_actors::log::Directory;
+use paxos_actors::internal::{DATA, Directory, StoredGate};
 use paxos_core::NodeId;
 use paxos_core::internal::{CommandPlace, GateOptions};
 use paxos_net::internal::SECRET_VARIABLES;

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use paxos_core::{Ballot, ElectionPhase, ElectionPolicy, LeaderChange, NodeId, format_duration};
+use paxos_core::internal::{ElectionPhase, format_duration};
+use paxos_core::{Ballot, ElectionPolicy, LeaderChange, NodeId};
 
 use super::findings::{Check, Problem};
 use super::survey::ClusterSurvey;

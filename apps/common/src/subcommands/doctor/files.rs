@@ -4,12 +4,11 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use paxos_actors::bootstrap::DATA;
-use paxos_actors::log::{LockError, OpenError, Snapshots};
-use paxos_actors::{ClusterFile, NodeConfig, StartError};
+use paxos_actors::NodeConfig;
+use paxos_actors::config::{ClusterFile, StartError};
+use paxos_actors::internal::{DATA, LockError, OpenError, Snapshots};
 use paxos_core::{Membership, NodeId};
-use paxos_net::Credentials;
-use paxos_net::pki::VariableError;
+use paxos_net::{Credentials, VariableError};
 
 use super::findings::{Check, Problem};
 use crate::cli::output::Output;

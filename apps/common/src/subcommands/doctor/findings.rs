@@ -4,12 +4,9 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use paxos_actors::internal::LOST_DATA_ADVICE;
-use paxos_core::encoding::marks::printable;
+use paxos_core::internal::printable;
 use paxos_core::{Membership, NodeId};
-use paxos_net::NodeStatus;
-use paxos_net::client::ClientError;
-use paxos_net::wire::PeerList;
-use paxos_net::{HealthFinding, Symptom};
+use paxos_net::{ClientError, HealthFinding, NodeStatus, PeerList, Symptom};
 use serde::Serialize;
 
 /// Clocks may differ by this many milliseconds.

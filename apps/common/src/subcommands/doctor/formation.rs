@@ -4,9 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use paxos_core::internal::is_forming;
 use paxos_core::{MemberRole, Membership, NodeId};
-use paxos_net::NodeStatus;
 use paxos_net::internal::{ClusterSearch, PeerAnswer, PeerAnswers};
-use paxos_net::wire::PeerList;
+use paxos_net::{NodeStatus, PeerList};
 
 use super::findings::{Check, Problem};
 use crate::subcommands::quorums::node_list;

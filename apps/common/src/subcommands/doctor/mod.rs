@@ -16,12 +16,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use clap::Args;
-use paxos_actors::ClusterFile;
+use paxos_actors::config::ClusterFile;
 use paxos_core::{Membership, NodeId, StateMachine};
-use paxos_net::Symptom;
-use paxos_net::client::{Client, ClientConfig, ClientError, ClusterHealth};
-use paxos_net::internal::PeerAnswers;
-use paxos_net::protocol::ChangeRecord;
+use paxos_net::internal::{ChangeRecord, PeerAnswers};
+use paxos_net::{Client, ClientConfig, ClientError, ClusterHealth, Symptom};
 use tokio::task::JoinSet;
 
 use crate::cli::exit::Exit;

@@ -6,11 +6,8 @@ use std::thread;
 use std::time::Duration;
 
 use paxos_core::NodeId;
-use paxos_net::client::ClientError;
-use paxos_net::dial::DialError;
-use paxos_net::internal::WAITS_FOR_CLUSTER;
-use paxos_net::network::{Sockets, Udp};
-use paxos_net::transport::required_mtu;
+use paxos_net::ClientError;
+use paxos_net::internal::{DialError, Sockets, Udp, WAITS_FOR_CLUSTER, required_mtu};
 use tokio::time::timeout;
 
 use crate::cli::app::block_on;

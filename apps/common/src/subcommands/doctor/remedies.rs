@@ -2,8 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use paxos_core::internal::{ClusterEvidence, NodeCondition};
-use paxos_core::membership::Shortfall;
+use paxos_core::internal::{ClusterEvidence, NodeCondition, Shortfall};
 use paxos_core::{Membership, NodeId};
 
 use crate::subcommands::quorums::node_list;

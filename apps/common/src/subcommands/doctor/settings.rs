@@ -4,8 +4,9 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use paxos_core::{ElectionPolicy, LeaseTuner, LinkMeasurement, NodeId, format_duration};
-use paxos_net::NetworkDetails;
+use paxos_core::internal::{LeaseTuner, LinkMeasurement, format_duration};
+use paxos_core::{ElectionPolicy, NodeId};
+use paxos_net::internal::NetworkDetails;
 
 use super::findings::{Check, Problem};
 use super::survey::ClusterSurvey;

@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use paxos_core::{Ballot, LinkMeasurement, Measurements, Membership, NodeId, RoleKind};
-use paxos_net::NetworkDetails;
+use paxos_core::internal::{LinkMeasurement, Measurements};
+use paxos_core::{Ballot, Membership, NodeId, RoleKind};
 use paxos_net::NodeStatus;
-use paxos_net::protocol::{ChangeRecord, LinkReport};
+use paxos_net::internal::{ChangeRecord, LinkReport, NetworkDetails};
 
 /// The nodes that have answered, and the newest membership.
 pub(super) struct ClusterSurvey {

@@ -2,11 +2,9 @@
 
 use std::time::Duration;
 
-use paxos_core::{
-    Ballot, ElectionPhase, ElectionPolicy, LeaderChange, LinkMeasurement, Membership, NodeId,
-    Quorums, Resignation,
-};
-use paxos_net::protocol::ChangeRecord;
+use paxos_core::internal::{ElectionPhase, LinkMeasurement, Quorums, Resignation};
+use paxos_core::{Ballot, ElectionPolicy, LeaderChange, Membership, NodeId};
+use paxos_net::internal::ChangeRecord;
 
 use super::problems_of_survey;
 use super::survey::{ClusterSurvey, SurveyedNode};

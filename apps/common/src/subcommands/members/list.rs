@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use paxos_core::{Member, MemberRole, NodeId, Slot};
 use paxos_net::Client;
-use paxos_net::protocol::MembersReport;
+use paxos_net::internal::MembersReport;
 use serde::Serialize;
 
 use crate::cli::exit::{Exit, Fault};

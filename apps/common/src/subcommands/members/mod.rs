@@ -9,8 +9,9 @@ use clap::builder::TypedValueParser;
 use clap::{Args, Subcommand};
 use paxos_actors::internal::admin_of_client;
 use paxos_actors::node::{AdminError, ClusterAdmin, MemberChange};
-use paxos_core::{MemberRole, Membership, NodeId, Quorums};
-use paxos_net::client::Client;
+use paxos_core::internal::Quorums;
+use paxos_core::{MemberRole, Membership, NodeId};
+use paxos_net::Client;
 use paxos_net::internal::shortfall_of_running;
 use serde::Serialize;
 

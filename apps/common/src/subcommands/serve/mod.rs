@@ -8,13 +8,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
+use paxos_actors::config::StartError;
 use paxos_actors::http::Routes;
 use paxos_actors::internal::{
     OwnProcess, ProcessRestart, in_own_process, node_of_host, parse_local_address,
 };
-use paxos_actors::{Node, NodeBuilder, NodeHandle, PeerConfig, Preset, StartError};
+use paxos_actors::node::bootstrap::Preset;
+use paxos_actors::{Node, NodeBuilder, NodeHandle, PeerConfig};
 use paxos_core::StateMachine;
-use paxos_net::pki::Variables;
+use paxos_net::Variables;
 use sd_notify::NotifyState;
 use tokio::sync::SetOnce;
 use tracing::{info, warn};

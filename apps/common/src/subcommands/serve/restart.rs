@@ -18,7 +18,7 @@ use std::{env, fs};
 use anyhow::Context;
 use nix::sys::signal::{SigSet, Signal};
 use paxos_actors::internal::{ProcessRestart, RestartPause};
-use paxos_net::pki::Variables;
+use paxos_net::Variables;
 use rustix::io::{FdFlags, fcntl_setfd, ioctl_fionbio};
 use serde::{Deserialize, Serialize};
 use signal_hook::flag;

@@ -9,7 +9,7 @@ use std::process::ExitStatus;
 use std::time::Duration;
 
 use lock::{Guard, Loss};
-use paxos_actors::driver::clock::Clock;
+use paxos_actors::internal::Clock;
 use paxos_app::output::Output;
 use paxos_core::Time;
 use rustix::process::Signal;

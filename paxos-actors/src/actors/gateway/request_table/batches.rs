@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use paxos_core::{LinkMeasurement, Slot, Time};
+use paxos_core::internal::LinkMeasurement;
+use paxos_core::{Slot, Time};
 
 use crate::actors::gateway::command_queue::CommandQueue;
 use crate::actors::gateway::fair_queue::FairQueue;

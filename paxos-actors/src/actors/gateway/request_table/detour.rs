@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use paxos_core::{NodeId, ReadLevel, Slot, Time};
-use paxos_net::protocol::{Call, Response};
+use paxos_net::internal::{Call, Response};
 
 use super::RequestTable;
 use crate::actors::gateway::pending::Pending;

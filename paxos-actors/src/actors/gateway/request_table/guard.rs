@@ -12,8 +12,10 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use bytes::Bytes;
-use paxos_core::{LocalMessage, NodeId, Origin, Proposal, Reconfigure, Slot, Time};
-use paxos_net::protocol::{Call, Refused, Response};
+use paxos_core::internal::{Origin, Reconfigure};
+use paxos_core::{LocalMessage, NodeId, Proposal, Slot, Time};
+use paxos_net::internal::{Call, Response};
+use paxos_net::protocol::Refused;
 
 use super::readiness::Readiness;
 use super::transfers::HeldTransfer;

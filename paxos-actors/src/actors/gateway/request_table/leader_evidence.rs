@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use paxos_core::internal::{ClusterEvidence, NodeCondition, SurveyAnswer};
-use paxos_core::{Configurations, Heartbeat, Life, MemberRole, Membership, NodeId, Slot, Time};
+use paxos_core::internal::{ClusterEvidence, Heartbeat, Life, NodeCondition, SurveyAnswer};
+use paxos_core::{Configurations, MemberRole, Membership, NodeId, Slot, Time};
 
 /// What the leader knows about its cluster.
 #[derive(Debug)]

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use paxos_core::{NodeId, Time};
-use paxos_net::protocol::Unavailable;
+use paxos_net::internal::Unavailable;
 
 /// The leader, as far as this node knows, and whether it answers.
 #[derive(Debug)]

@@ -1,7 +1,7 @@
 //! Adapts the timeouts and windows of a request table to the network.
 
 use paxos_core::Time;
-use paxos_core::upkeep::Paths;
+use paxos_core::internal::Paths;
 
 use super::RequestTable;
 

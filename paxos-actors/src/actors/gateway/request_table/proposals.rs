@@ -3,10 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use paxos_core::internal::detach_memos;
-use paxos_core::service::batch::{BATCH_MAX, COMMAND_MAX, Commands, Entry};
-use paxos_core::{AcceptedEncodings, Origin, Proposal, Reconfigure, Rejection, Time};
-use paxos_net::protocol::{Call, Refused};
+use paxos_core::internal::{
+    AcceptedEncodings, BATCH_MAX, Commands, Entry, Origin, Reconfigure, detach_memos,
+};
+use paxos_core::service::batch::COMMAND_MAX;
+use paxos_core::{Proposal, Rejection, Time};
+use paxos_net::internal::Call;
+use paxos_net::protocol::Refused;
 
 use crate::actors::gateway::fair_queue::FairQueue;
 use crate::actors::gateway::pending::Pending;

@@ -3,9 +3,7 @@
 
 use std::cmp::Reverse;
 
-use paxos_core::internal::{ClusterEvidence, NodeCondition};
-use paxos_core::membership::Shortfall;
-use paxos_core::roles::election::successor::successors;
+use paxos_core::internal::{ClusterEvidence, NodeCondition, Shortfall, successors};
 use paxos_core::{MemberRole, Membership, NodeId, Slot};
 
 /// The present members, and the evidence about them.
@@ -294,7 +292,7 @@ mod tests {
     #[test]
     fn a_rejoin_needs_both_quorums_of_the_others() {
         let mut five = voters(5);
-        five.quorums = paxos_core::Quorums::flexible((1..=5).map(NodeId), 4, 2).unwrap();
+        five.quorums = paxos_core::internal::Quorums::flexible((1..=5).map(NodeId), 4, 2).unwrap();
         let check = |ready| {
             readiness(&five, |node| if node.0 <= ready { Ready } else { Unreachable })
                 .check_rejoin()
@@ -311,7 +309,8 @@ mod tests {
             let flexible = |mut members: Membership| {
                 let nodes = members.members.keys().copied();
                 let phase2 = count + 1 - phase1;
-                members.quorums = paxos_core::Quorums::flexible(nodes, phase1, phase2).unwrap();
+                members.quorums =
+                    paxos_core::internal::Quorums::flexible(nodes, phase1, phase2).unwrap();
                 members
             };
             let present = flexible(voters(count));

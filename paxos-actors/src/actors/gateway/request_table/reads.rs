@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use paxos_core::{NodeId, ReadLevel, Slot, Time};
-use paxos_net::protocol::{Call, ClientRequest, Forwarded, Relay};
+use paxos_net::internal::{Call, ClientRequest, Forwarded, Relay};
 
 use crate::actors::gateway::pending::Pending;
 use crate::runtime::messages::QueryGroup;

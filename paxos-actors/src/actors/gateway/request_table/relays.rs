@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use paxos_core::{NodeId, Time};
-use paxos_net::protocol::{Call, Forwarded, Refused, Relay, Response};
+use paxos_net::internal::{Call, Forwarded, Relay, Response};
+use paxos_net::protocol::Refused;
 
 use crate::actors::gateway::pending::Pending;
 

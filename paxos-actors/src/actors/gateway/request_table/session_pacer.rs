@@ -6,8 +6,9 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use paxos_core::{Operation, Time};
-use paxos_net::protocol::Call;
+use paxos_core::Time;
+use paxos_core::internal::Operation;
+use paxos_net::internal::Call;
 
 use crate::actors::gateway::pending::{AdmissionKind, Connection, Pending};
 

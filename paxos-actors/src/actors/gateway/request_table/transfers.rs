@@ -1,7 +1,9 @@
 //! Requests to transfer leadership.
 
-use paxos_core::{ElectionPhase, LeaderChange, LocalMessage, NodeId, Time};
-use paxos_net::protocol::{Call, Refused, Response};
+use paxos_core::internal::ElectionPhase;
+use paxos_core::{LeaderChange, LocalMessage, NodeId, Time};
+use paxos_net::internal::{Call, Response};
+use paxos_net::protocol::Refused;
 
 use crate::actors::gateway::pending::Pending;
 

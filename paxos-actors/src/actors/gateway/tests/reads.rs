@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use paxos_core::ElectionPhase;
+use paxos_core::internal::ElectionPhase;
 
 use super::*;
 
@@ -99,7 +99,7 @@ fn a_leader_sends_a_read_index_before_it_has_applied_that_slot() {
     let call = Call::ReadIndex { level: ReadLevel::Lease };
     let request = ClientRequest { id: 9, timeout_ms: 1000, call };
     let forwarded =
-        paxos_net::protocol::Forwarded { identity: "peer/2".to_owned(), connection: 1, request };
+        paxos_net::internal::Forwarded { identity: "peer/2".to_owned(), connection: 1, request };
     table.relayed(Time(0), OTHER, Relay::Requests(vec![forwarded]));
     let actions = table.actions();
     let [GatewayAction::Send(LocalMessage::Read { ticket, level: ReadLevel::Lease })] = actions[..]

@@ -117,7 +117,7 @@ fn each_node_decodes_a_command_once_when_it_arrives() {
 #[test]
 fn a_relayed_request_is_never_relayed_again() {
     let mut table = table_led_by(OTHER);
-    let forwarded = paxos_net::protocol::Forwarded {
+    let forwarded = paxos_net::internal::Forwarded {
         identity: "client/ada".to_owned(),
         connection: 1,
         request: run(9, 1000),

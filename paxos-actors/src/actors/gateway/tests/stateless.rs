@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use paxos_core::ElectionPhase;
+use paxos_core::internal::ElectionPhase;
 
 use super::*;
 

@@ -5,7 +5,8 @@ use std::sync::mpsc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use paxos_core::{Slot, SnapshotSchedule, Time};
+use paxos_core::internal::SnapshotSchedule;
+use paxos_core::{Slot, Time};
 
 use super::exports::ExportInput;
 use super::folder::{DatabaseFolder, database_of};

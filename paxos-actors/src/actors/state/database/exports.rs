@@ -6,9 +6,8 @@ use std::time::Duration;
 
 use actix::{Actor, Context, Handler};
 use bytes::Bytes;
-use paxos_core::{
-    Envelope, Input, LocalMessage, Manifest, Message, NodeId, Restored, Slot, SnapshotMessage,
-};
+use paxos_core::internal::{Manifest, Restored, SnapshotMessage};
+use paxos_core::{Envelope, Input, LocalMessage, Message, NodeId, Slot};
 use tokio::sync::watch;
 use tokio::time::Instant;
 

@@ -7,7 +7,8 @@ use std::path::{Path, PathBuf};
 use std::thread;
 
 use bytes::Bytes;
-use paxos_core::{ClusterId, Configurations, RestoreError, Slot};
+use paxos_core::internal::ClusterId;
+use paxos_core::{Configurations, RestoreError, Slot};
 
 use crate::config::start_error::StartError;
 use crate::database::error::reworded;

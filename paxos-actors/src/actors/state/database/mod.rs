@@ -17,9 +17,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use actix::Recipient;
-use paxos_core::encoding::marks;
-use paxos_core::internal::is_key_lookup;
-use paxos_core::{Slot, SnapshotSchedule, Time};
+use paxos_core::internal::{SnapshotSchedule, is_key_lookup, marks};
+use paxos_core::{Slot, Time};
 
 use self::commits::Committer;
 use self::exports::ExportInput;

@@ -10,8 +10,8 @@ use std::time::Duration;
 use actix::Recipient;
 use bytes::Bytes;
 use parking_lot::{Condvar, Mutex};
-use paxos_core::encoding::marks;
-use paxos_core::{AcceptedEncodings, Slot, Time};
+use paxos_core::internal::{AcceptedEncodings, marks};
+use paxos_core::{Slot, Time};
 use paxos_net::protocol::Refused;
 
 use super::folder::DatabaseFolder;

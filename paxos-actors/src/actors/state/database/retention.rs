@@ -2,7 +2,8 @@
 
 use std::collections::VecDeque;
 
-use paxos_core::{LocalMessage, Manifest, Slot};
+use paxos_core::internal::Manifest;
+use paxos_core::{LocalMessage, Slot};
 
 /// The commits from which the log is kept, and the stored exports.
 #[derive(Debug)]

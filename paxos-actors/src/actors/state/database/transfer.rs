@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use actix::Recipient;
 use bytes::Bytes;
 use parking_lot::Mutex;
-use paxos_core::upkeep::UpkeepInput;
-use paxos_core::{Effect, Manifest, Restored, Slot, StateDigest};
+use paxos_core::internal::{Manifest, Restored, StateDigest, UpkeepInput};
+use paxos_core::{Effect, Slot};
 
 use super::exports::ExportInput;
 use super::folder::DatabaseFolder;

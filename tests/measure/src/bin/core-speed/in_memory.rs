@@ -5,11 +5,12 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use counter::{CounterCommand, CounterService};
-use paxos_core::service::batch::{Commands, Entry};
+use paxos_core::internal::{
+    Commands, Entry, LearnerOptions, Operation, Origin, Outcome, Recovered, Replica, Restored,
+};
 use paxos_core::{
-    Acceptor, Configurations, Effect, Envelope, Input, Learner, LearnerOptions, LocalMessage,
-    Membership, NodeId, Operation, Origin, Outcome, Proposal, Proposer, ProposerOptions, Recovered,
-    Replica, Restored, Role, RoleKind, SessionId, Time, receivers,
+    Acceptor, Configurations, Effect, Envelope, Input, Learner, LocalMessage, Membership, NodeId,
+    Proposal, Proposer, ProposerOptions, Role, RoleKind, SessionId, Time, receivers,
 };
 
 /// The node that leads.

@@ -8,7 +8,9 @@ use std::time::Duration;
 
 use clap::Parser;
 use disk_kv::{Store, StoreCommand, StoreQuery};
-use paxos_actors::{ClusterFile, Credentials, OnDisk};
+use paxos_actors::OnDisk;
+use paxos_actors::client::Credentials;
+use paxos_actors::config::ClusterFile;
 use paxos_core::{Random, ReadLevel};
 use paxos_net::{Client, ClientConfig};
 use paxos_test_stores::map::MapStore;

@@ -8,7 +8,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use clap::Parser;
-use paxos_actors::{ClusterFile, Credentials, NodeId, ReadLevel};
+use paxos_actors::NodeId;
+use paxos_actors::client::{Credentials, ReadLevel};
+use paxos_actors::config::ClusterFile;
 use paxos_net::{Client, ClientConfig};
 use paxos_test_stores::map::MapStore;
 use serde_json::{Value, json};

@@ -14,9 +14,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use clap::Args;
-use paxos_actors::internal::{SnapshotDownload, check_is_empty, claim_folder};
-use paxos_actors::log::Staging;
-use paxos_core::{ClusterId, Slot};
+use paxos_actors::internal::{SnapshotDownload, Staging, check_is_empty, claim_folder};
+use paxos_core::Slot;
+use paxos_core::internal::ClusterId;
 use paxos_net::Client;
 use paxos_net::internal::keep_out_of_git;
 use serde_json::json;
@@ -48,12 +48,12 @@ const LISTING_INTERVAL: Duration = Duration::from_secs(5);
 pub(super) struct FollowOptions {
     /// With --follow: the time between two bases
     #[arg(long, value_name = "DURATION", default_value = "24h", requires = "follow")]
-    #[arg(value_parser = paxos_core::parse_duration)]
+    #[arg(value_parser = paxos_core::internal::parse_duration)]
     base_every: Duration,
 
     /// With --follow: how far back every moment can be restored
     #[arg(long, value_name = "DURATION", default_value = "7d", requires = "follow")]
-    #[arg(value_parser = paxos_core::parse_duration)]
+    #[arg(value_parser = paxos_core::internal::parse_duration)]
     keep: Duration,
 }
 

@@ -8,8 +8,7 @@ use std::time::{Duration, Instant};
 
 use paxos_core::Slot;
 use paxos_net::Client;
-use paxos_net::internal::{BACKUP_LAG_MAX, forget_backups};
-use paxos_net::wire::BackupProgress;
+use paxos_net::internal::{BACKUP_LAG_MAX, BackupProgress, forget_backups};
 use serde_json::json;
 use tokio::sync::watch;
 use tokio::time::sleep;

@@ -6,8 +6,7 @@
 use std::time::Duration;
 
 use paxos_core::Slot;
-use paxos_core::internal::LogClocks;
-use paxos_core::service::replica::LogCursor;
+use paxos_core::internal::{LogClocks, LogCursor};
 
 use crate::subcommands::backup::folder::BackupFolder;
 

@@ -6,8 +6,9 @@ use std::time::{Duration, Instant};
 
 use paxos_core::internal::{Descent, is_stored_as};
 use paxos_core::{NodeId, Slot, Value};
-use paxos_net::client::{Client, ClientError, LogConnection};
+use paxos_net::internal::LogConnection;
 use paxos_net::protocol::Refused;
+use paxos_net::{Client, ClientError};
 
 use super::writer::FolderWriter;
 use crate::cli::exit::{Exit, Fault};

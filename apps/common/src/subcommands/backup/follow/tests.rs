@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use std::fs::{self, File};
 
 use jiff::Timestamp;
-use paxos_actors::InitError;
-use paxos_actors::log::{Directory, Snapshots};
-use paxos_core::service::replica::LogCursor;
+use paxos_actors::internal::{Directory, Snapshots};
+use paxos_actors::node::bootstrap::InitError;
+use paxos_core::internal::{Announcer, ClusterEntry, LogCursor, Origin, Reconfigure, Replica};
 use paxos_core::{
-    Announcer, Ballot, ClusterEntry, Configurations, Context, FrameworkVersion, LocalMessage,
-    Membership, NodeId, Origin, Proposal, Random, Reconfigure, Replica, StateMachine, Time, Value,
+    Ballot, Configurations, Context, FrameworkVersion, LocalMessage, Membership, NodeId, Proposal,
+    Random, StateMachine, Time, Value,
 };
 use serde::{Deserialize, Serialize};
 use tempfile::TempDir;

@@ -8,8 +8,7 @@ use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use paxos_core::internal::HistoryMark;
-use paxos_core::service::replica::LogCursor;
+use paxos_core::internal::{HistoryMark, LogCursor};
 use paxos_core::{Slot, Value};
 
 use crate::cli::output::Output;
