@@ -10,7 +10,7 @@ import urllib.request
 
 from drivers import PATIENCE, expect
 from nodes import require, until
-from stand_ins import Relay, StandIn
+from stand_ins import Exchange, Gate, Relay, StandIn
 from under_faults import check_turns
 
 WAITERS = 200
@@ -24,31 +24,50 @@ def ask(cluster, method, path, body=None):
         return json.load(answer)
 
 
+def hold_for_long(place, client, log=None):
+    """Returns the future of the block, once that runs. A renewal is due every 12 minutes."""
+    log = log or place.new_file()
+    held = client.hold(log.name, log, 3600, ttl=3600)
+    until("the lock is held", log.exists)
+    return held
+
+
+class TakenLock:
+    """A new lock of the real node, which the check itself holds."""
+
+    def __init__(self, place):
+        self.cluster, self.log = place.lock, place.new_file()
+        self.path = f"/v1/locks/{self.log.name}"
+        self.session = ask(self.cluster, "POST", self.path, {"ttl": 3600})["session"]
+
+    def count(self, field):
+        return ask(self.cluster, "GET", self.path)[field]
+
+    def add_waiters(self, client, count):
+        """Returns the futures of their blocks, once they wait."""
+        wanted = self.count("waiting") + count
+        blocks = [client.hold(self.log.name, self.log, 0, ttl=3600) for _ in range(count)]
+        until("they wait", lambda: self.count("waiting") == wanted)
+        return blocks
+
+    def release(self):
+        ask(self.cluster, "DELETE", f"/v1/sessions/{self.session}")
+
+
 def check_end_of_a_block(place, driver):
     """Work that outlives the block must stop before the release is sent."""
-    may_answer = threading.Event()
-
-    def script(exchange):
-        if exchange.command == "DELETE":
-            may_answer.wait()
-        exchange.answer()
-
-    with StandIn(script) as node:
+    with Gate("/v1/sessions") as node:
         client = driver.connect(node.url)
         held = client.hold("door", place.new_file(), 0, ttl=600)
         until("the release arrives", lambda: node.got("DELETE"))
-        is_lost = client.call("is_last_lock_lost")
-        may_answer.set()
-        expect(is_lost, True)
+        expect(client.call("is_last_lock_lost"), True)
+        node.open()
         expect(held.result(PATIENCE), 1)
 
 
 def check_busy_pools(place, driver):
     """A new connection needs no thread of the program, also at a failover to another name."""
-    def dies(exchange):
-        exchange.close_connection = True
-
-    with StandIn(dies) as first, StandIn() as second:
+    with StandIn(Exchange.die) as first, StandIn() as second:
         client = driver.connect([first.url, second.url.replace("127.0.0.1", "localhost")])
         pipe = place.new_file()
         os.mkfifo(pipe)
@@ -58,25 +77,16 @@ def check_busy_pools(place, driver):
 
 def check_burst(place, driver):
     """Most commands of a burst wait in the client, and renewals pass them."""
-    may_answer = threading.Event()
-
-    def script(exchange):
-        if exchange.path == "/v1/command":
-            may_answer.wait()
-        exchange.answer()
-
-    with StandIn(script) as node:
-        client, log = driver.connect(node.url, timeout=PATIENCE), place.new_file()
-        client.hold("door", log, 3600, ttl=3600)
-        until("the lock is held", log.exists)
+    with Gate("/v1/command") as node:
+        client = driver.connect(node.url, timeout=PATIENCE)
+        hold_for_long(place, client)
         commands = [client.begin("command", [number], {})[0] for number in range(1000)]
         until("the first commands arrive", lambda: len(set(node.keys("/v1/command"))) >= 256)
         expect(client.error("command", None, timeout=0.1).name, "Unavailable")
         client.call("move_date", 1000)
         until("a renewal arrives", lambda: len(node.got("POST", "/v1/locks")) > 1)
-        arrived = len(set(node.keys("/v1/command")))
-        may_answer.set()
-        expect(arrived, 256)
+        expect(len(set(node.keys("/v1/command"))), 256)
+        node.open()
         expect({command.result(PATIENCE) for command in commands}, {7})
 
 
@@ -84,40 +94,33 @@ def check_requests_of_waiters(place, driver):
     """Within this ttl, only an event can tell a waiter that its turn has come."""
     relay = Relay(place.lock.http[1])
     client = driver.connect(relay.url, timeout=PATIENCE)
-    log = place.new_file()
-    path = f"/v1/locks/{log.name}"
-    first = ask(place.lock, "POST", path, {"ttl": 3600})["session"]
-    turns = []
+    lock, turns = TakenLock(place), []
     # All at once would make the node slow, so that calls would get further attempts.
-    for count in range(5, WAITERS + 1, 5):
-        turns += [client.hold(log.name, log, 0, ttl=3600) for _ in range(5)]
-        until("they wait", lambda count=count: ask(place.lock, "GET", path)["waiting"] == count)
-    ask(place.lock, "DELETE", f"/v1/sessions/{first}")
+    while len(turns) < WAITERS:
+        turns += lock.add_waiters(client, 5)
+    lock.release()
     for turn in turns:
         turn.result(PATIENCE)
-    expect(len(check_turns(log)), WAITERS)
+    expect(len(check_turns(lock.log)), WAITERS)
     require(len(relay.requests) <= 5 * WAITERS, f"{len(relay.requests)} requests")
     return f"{len(relay.requests) / WAITERS:.1f} requests per turn"
 
 
 def check_close_with_locks(place, driver):
     """`close` returns after the waiter has left. The holder leaves once its block has ended."""
-    client, log = driver.connect(f"http://{place.lock.http[1]}"), place.new_file()
-    path = f"/v1/locks/{log.name}"
-    first = ask(place.lock, "POST", path, {"ttl": 3600})["session"]
-    waiting = client.hold(log.name, log, 0, ttl=3600)
-    until("it waits", lambda: ask(place.lock, "GET", path)["waiting"])
+    url, lock = f"http://{place.lock.http[1]}", TakenLock(place)
+    client = driver.connect(url)
+    [waiting] = lock.add_waiters(client, 1)
     client.call("close")
-    expect(ask(place.lock, "GET", path)["waiting"], 0)
+    expect(lock.count("waiting"), 0)
     require("closed" in str(waiting.exception(PATIENCE)), f"the wait ends with {waiting}")
 
-    ask(place.lock, "DELETE", f"/v1/sessions/{first}")
-    client = driver.connect(f"http://{place.lock.http[1]}")
-    held = client.hold(log.name, log, 3600, ttl=3600)
-    until("the lock is held", log.exists)
+    lock.release()
+    client = driver.connect(url)
+    held = hold_for_long(place, client, lock.log)
     client.call("close")
     expect(held.exception(PATIENCE).name, "LockLost")
-    expect(ask(place.lock, "GET", path)["holding"], 0)
+    expect(lock.count("holding"), 0)
 
 
 def check_close_with_calls(_, driver):
@@ -163,11 +166,10 @@ def check_one_address(place, driver):
 
 
 def check_suspension(place, driver):
-    """The date moves, and the timers do not. The next renewal is due in 12 minutes."""
+    """The date moves, and the timers do not."""
     with StandIn() as node:
-        client, log = driver.connect(node.url), place.new_file()
-        held = client.hold("door", log, 3600, ttl=3600)
-        until("the lock is held", log.exists)
+        client = driver.connect(node.url)
+        held = hold_for_long(place, client)
         client.call("move_date", 7200)
         expect(held.exception(PATIENCE).name, "LockLost")
 

@@ -40,6 +40,9 @@ class Exchange(BaseHTTPRequestHandler):
         self.server.ended.wait()
         self.close_connection = True
 
+    def die(self):
+        self.close_connection = True
+
     def log_message(self, *_):
         pass
 
@@ -71,6 +74,25 @@ class StandIn(ThreadingHTTPServer):
 
     def keys(self, path=""):
         return [headers["Idempotency-Key"] for _, _, headers, _ in self.got("POST", path)]
+
+
+class Gate(StandIn):
+    """Holds the requests below this path back, until its block ends or `open` is called."""
+
+    def __init__(self, path):
+        opened = threading.Event()
+        self.open = opened.set
+
+        def script(exchange):
+            if exchange.path.startswith(path):
+                opened.wait()
+            exchange.answer()
+
+        super().__init__(script)
+
+    def __exit__(self, *_):
+        self.open()
+        super().__exit__()
 
 
 class Relay:
