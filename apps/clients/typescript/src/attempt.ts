@@ -1,82 +1,64 @@
-import type { Client as Connection } from "undici";
-
-import { type Headers, type Outcome, failureOf, outcomeOf } from "./failures.js";
-import type { Address, Nodes, Request } from "./nodes.js";
+import type { Connection } from "./connection.js";
+import { type Outcome, failureOf, outcomeOf } from "./failures.js";
+import { type Address, type Nodes, type Request, headOf } from "./nodes.js";
 
 /** One request on one connection. */
 export class Attempt {
-  /** Whether the node may have received the request. */
-  isSent = false;
   outcome?: Outcome;
+  #isProbing = false;
+  #probeTimer?: NodeJS.Timeout;
 
   constructor(
     private readonly nodes: Nodes,
     readonly address: Address,
-    private readonly connection: Connection,
+    private connection: Connection,
+    readonly began: number,
     private readonly onEnd: () => void,
   ) {}
 
-  send(request: Request): void {
-    this.#dispatch(
-      request,
-      () => (this.isSent = true),
-      (outcome) => this.#end(outcome),
-    );
+  /** Whether the node may have received the request. */
+  get isSent(): boolean {
+    return !this.#isProbing && this.connection.hasSent;
+  }
+
+  send({ method, path, body, key, field }: Request): void {
+    let text = headOf(this.address, method, path);
+    if (key !== undefined) text += `idempotency-key: ${key}\r\n`;
+    if (body !== undefined) {
+      text += `content-type: application/json\r\ncontent-length: ${Buffer.byteLength(body)}\r\n`;
+    }
+    this.connection.send(`${text}\r\n${body ?? ""}`, (response, error) => {
+      if (error) this.#end(failureOf(error, this.isSent));
+      else if (response.isComplete) this.#end(outcomeOf(response, field));
+    });
   }
 
   /** Sends the request only if the node answers a probe in time. */
   sendAfterProbe(request: Request, milliseconds: number): void {
-    const timer = setTimeout(
-      () => void this.connection.destroy(new Error("no answer in time")),
-      milliseconds,
-    );
-    const onAnswer = (outcome: Outcome): void => {
-      clearTimeout(timer);
-      if (isAnswered(outcome)) this.send(request);
-      else this.#end(outcome);
-    };
-    const probe: Request = { method: "GET", path: "/livez", field: "status" };
-    this.#dispatch(probe, () => undefined, onAnswer);
+    const giveUp = (): void => this.connection.close(new Error("no answer in time"));
+    this.#isProbing = true;
+    this.#probeTimer = setTimeout(giveUp, milliseconds);
+    this.connection.send(`${headOf(this.address, "GET", "/livez")}\r\n`, (response, error) => {
+      if (error) return this.#end(failureOf(error, false));
+      if (!response.isComplete) return;
+      clearTimeout(this.#probeTimer);
+      this.#isProbing = false;
+      if (!this.connection.isUsable(performance.now())) {
+        this.connection = this.nodes.newConnection(this.address);
+      }
+      this.send(request);
+    });
   }
 
   /** Nothing is sent after this. */
   stop(): void {
-    if (this.outcome && isAnswered(this.outcome)) this.nodes.keep(this.address, this.connection);
-    else void this.connection.destroy();
+    clearTimeout(this.#probeTimer);
+    if (this.outcome) this.nodes.keep(this.address, this.connection);
+    else this.connection.close();
   }
 
   #end(outcome: Outcome): void {
     this.outcome = outcome;
     this.onEnd();
   }
-
-  #dispatch(request: Request, onStart: () => void, onEnd: (outcome: Outcome) => void): void {
-    const { method, body, key, field } = request;
-    const headers = { ...this.nodes.headers };
-    if (body !== undefined) headers["content-type"] = "application/json";
-    if (key !== undefined) headers["idempotency-key"] = key;
-    const chunks: Buffer[] = [];
-    let status = 0;
-    let answerHeaders: Headers = {};
-    this.connection.dispatch(
-      { path: this.address.prefix + request.path, method, headers, body },
-      {
-        onRequestStart: onStart,
-        onResponseStart(_, statusCode, headers) {
-          status = statusCode;
-          answerHeaders = headers;
-        },
-        onResponseData: (_, chunk) => void chunks.push(chunk),
-        onResponseEnd() {
-          onEnd(outcomeOf(status, answerHeaders, Buffer.concat(chunks).toString(), field));
-        },
-        onResponseError: (_, error) => onEnd(failureOf(error, this.isSent)),
-      },
-    );
-  }
-}
-
-/** Whether the connection works. */
-function isAnswered(outcome: Outcome): boolean {
-  return outcome.kind === "answer" || (outcome.status !== 0 && outcome.kind !== "denied");
 }

@@ -1,8 +1,9 @@
+import type { Tick } from "./alarms.js";
 import { Attempt } from "./attempt.js";
 import { OutcomeUnknown, PaxosError, Rejected, Suspected, Unavailable } from "./errors.js";
-import type { Failure } from "./failures.js";
+import type { Answer, Failure } from "./failures.js";
 import type { Address, Nodes, Request } from "./nodes.js";
-import { Wakeup, onAbort } from "./waits.js";
+import { type Turn, onAbort } from "./waits.js";
 
 /** After this time, a request gets a further attempt. The earlier one stays open. */
 export const PATIENCE_MS = 1000;
@@ -16,19 +17,34 @@ const DEATHS_MAX = 2;
 /** One address can stand for several nodes, as that of a proxy does. */
 const OPEN_PER_ADDRESS_MAX = 3;
 
-/** Sends one request to the nodes until it has an answer, and decides what its failure means. */
-export class Call {
+/** A command is not repeated within this part of its timeout, if that is less than the patience. */
+const LAST_PART = 0.25;
+
+/**
+ * Sends one request to the nodes until it has an answer, and decides what its failure means. Each
+ * event calls `#step`, which costs far less than a loop with a promise and a timer for each wait.
+ */
+export class Call<T> {
   isKeyReused = false;
-  #addresses: Address[] = [];
+  /** The address of the newest attempt. */
+  #latest?: Address;
   #open: Attempt[] = [];
-  readonly #tried = new Map<Address, { notBefore: number; failure?: Failure }>();
-  readonly #wakeup = new Wakeup();
-  readonly #wake = (): void => this.#wakeup.set();
+  #failures?: Map<Address, { notBefore: number; failure: Failure }>;
   #attempts = 0;
   #deaths = 0;
   /** The attempts whose node has died, or may still die with the request. */
   #lost = 0;
   #mayHaveRun = false;
+  #turn?: Turn;
+  #signal?: AbortSignal;
+  #nextAt = 0;
+  #deadline = 0;
+  #lastRepeatAt = 0;
+  /** A call always has an alarm, so that `close` can reach it. */
+  #alarm?: Tick;
+  #alarmPlace = 0;
+  /** It is missing once the call has ended. */
+  #onEvent?: () => void;
 
   constructor(
     private readonly nodes: Nodes,
@@ -37,44 +53,76 @@ export class Call {
   ) {}
 
   /** Returns the JSON of the answer. The signal ends the call as its deadline does. */
-  async run<T>(timeout: number, signal?: AbortSignal): Promise<T> {
-    let now = performance.now();
-    const deadline = now + timeout;
-    const turn = this.request.isUrgent ? undefined : this.nodes.turns.ask(this.#wake);
-    const forgetSignal = onAbort(signal, this.#wake);
-    this.nodes.onClose.add(this.#wake);
-    try {
-      let nextAt = 0;
-      for (; now < deadline && !signal?.aborted && !this.#isClosed(); now = performance.now()) {
-        if (turn && !turn.hasCome) {
-          await this.#wakeup.wait(deadline - now);
-          continue;
+  run(timeout: number, signal?: AbortSignal): Promise<T> {
+    this.#signal = signal;
+    this.#deadline = performance.now() + timeout;
+    this.#lastRepeatAt = this.#deadline - Math.min(timeout * LAST_PART, this.patience);
+    return new Promise((resolve, reject: (error: Error) => void) => {
+      const onEvent = (): void => {
+        if (!this.#onEvent) return;
+        try {
+          const answer = this.#step(onEvent);
+          if (!answer) return;
+          resolve(answer.body as T);
+        } catch (error) {
+          reject(error as Error);
         }
-        if (now >= nextAt) nextAt = this.#beginIfPossible(now);
-        await this.#wakeup.wait(Math.min(nextAt, deadline) - now);
-        for (const { address, outcome } of this.#open) {
-          if (outcome?.kind !== "answer") continue;
-          this.nodes.preferred = address;
-          return outcome.body as T;
-        }
-        for (const attempt of this.#open) {
-          if (!attempt.outcome || attempt.outcome.kind === "answer") continue;
-          this.#onFailure(attempt, attempt.outcome);
-          nextAt = Math.min(nextAt, performance.now() + this.#pause());
-        }
-      }
-      if (this.request.key !== undefined && this.#isOutcomeOpen()) {
-        throw new OutcomeUnknown(this.#allReasons(), this.request.key);
-      }
-      this.nodes.checkIsOpen();
-      signal?.throwIfAborted();
-      throw new Unavailable(this.#allReasons());
-    } finally {
-      forgetSignal();
-      this.nodes.onClose.delete(this.#wake);
-      for (const attempt of this.#open) attempt.stop();
-      if (turn) this.nodes.turns.end(turn);
+        forgetSignal();
+        this.#end();
+      };
+      const forgetSignal = onAbort(signal, onEvent);
+      if (!this.request.isUrgent) this.#turn = this.nodes.turns.ask(onEvent);
+      this.#onEvent = onEvent;
+      onEvent();
+    });
+  }
+
+  /** Returns the answer once there is one, and throws if the call has failed. */
+  #step(onEvent: () => void): Answer | undefined {
+    for (const { address, outcome } of this.#open) {
+      if (outcome?.kind !== "answer") continue;
+      this.nodes.preferred = address;
+      return outcome;
     }
+    const now = performance.now();
+    for (const attempt of this.#open) {
+      if (!attempt.outcome || attempt.outcome.kind === "answer") continue;
+      this.#onFailure(attempt, attempt.outcome, now);
+      this.#nextAt = Math.min(this.#nextAt, now + this.#pause());
+    }
+    if (!(now < this.#deadline) || this.#signal?.aborted || this.#isClosed()) this.#giveUp();
+    if (this.#turn && !this.#turn.hasCome) {
+      // The same alarm usually serves the first attempt too.
+      this.#wakeAt(now + this.patience, onEvent);
+    } else {
+      if (now >= this.#nextAt) this.#nextAt = this.#beginIfPossible(now, onEvent);
+      this.#wakeAt(this.#nextAt, onEvent);
+    }
+    return undefined;
+  }
+
+  #wakeAt(wanted: number, onEvent: () => void): void {
+    const time = Math.min(wanted, this.#deadline);
+    if (this.#alarm && !this.#alarm.hasPassed && this.#alarm.time <= time) return;
+    this.#alarm?.remove(this.#alarmPlace);
+    this.#alarm = this.nodes.alarms.at(time);
+    this.#alarmPlace = this.#alarm.add(onEvent);
+  }
+
+  #giveUp(): never {
+    if (this.request.key !== undefined && this.#isOutcomeOpen()) {
+      throw new OutcomeUnknown(this.#allReasons(), this.request.key);
+    }
+    this.nodes.checkIsOpen();
+    this.#signal?.throwIfAborted();
+    throw new Unavailable(this.#allReasons());
+  }
+
+  #end(): void {
+    this.#onEvent = undefined;
+    this.#alarm?.remove(this.#alarmPlace);
+    for (const attempt of this.#open) attempt.stop();
+    if (this.#turn) this.nodes.turns.end(this.#turn);
   }
 
   #isClosed(): boolean {
@@ -82,14 +130,19 @@ export class Call {
   }
 
   /** Returns when to try that again. */
-  #beginIfPossible(now: number): number {
-    if (this.#attempts === 0) this.#addresses = this.nodes.inOrder();
+  #beginIfPossible(now: number, onEnd: () => void): number {
+    if (!this.#latest) {
+      this.#begin(this.nodes.preferred, now, onEnd);
+      return now + this.patience;
+    }
     let nextAt = now + this.patience;
-    for (const address of this.#addresses) {
-      if (!this.#hasRoomAt(address)) continue;
-      const notBefore = this.#tried.get(address)?.notBefore ?? now;
+    for (const address of this.nodes.after(this.#latest)) {
+      const failed = this.#failures?.get(address);
+      if (!this.#hasRoomAt(address) || (failed && this.#isTooLateToRepeat(now))) continue;
+      const newest = this.#open.filter((attempt) => attempt.address === address).at(-1);
+      const notBefore = Math.max(failed?.notBefore ?? 0, newest ? newest.began + this.patience : 0);
       if (notBefore <= now) {
-        this.#begin(address, now);
+        this.#begin(address, now, onEnd);
         return now + this.patience;
       }
       nextAt = Math.min(nextAt, notBefore);
@@ -97,24 +150,29 @@ export class Call {
     return nextAt;
   }
 
+  /** The deadline would cut the attempt off, and turn a certain "no effect" into "unknown". */
+  #isTooLateToRepeat(now: number): boolean {
+    return now > this.#lastRepeatAt && this.request.key !== undefined && !this.#isOutcomeOpen();
+  }
+
   #hasRoomAt(address: Address): boolean {
     const openThere = this.#open.filter((attempt) => attempt.address === address).length;
     if (!this.request.isQuery) return openThere < OPEN_PER_ADDRESS_MAX;
     // A silent node may still die with the query. The second place is for another address, if
     // there is one.
-    const isOnlyAddress = this.#addresses.length === 1;
+    const isOnlyAddress = this.nodes.addresses.length === 1;
     return this.#lost + this.#open.length < DEATHS_MAX && (isOnlyAddress || openThere === 0);
   }
 
-  #begin(address: Address, now: number): void {
-    this.#addresses = [...this.#addresses.filter((other) => other !== address), address];
-    const failure = this.#tried.get(address)?.failure;
-    this.#tried.set(address, { notBefore: now + this.patience, failure });
+  #begin(address: Address, now: number, onEnd: () => void): void {
+    this.#latest = address;
     this.#attempts += 1;
     // Whatever has silenced one connection may have silenced the idle ones too.
-    const idle = this.#open.length === 0 ? address.idle.pop() : undefined;
-    const connection = idle ?? this.nodes.newConnection(address);
-    const attempt = new Attempt(this.nodes, address, connection, this.#wake);
+    const connection =
+      this.#open.length === 0
+        ? this.nodes.connection(address, now)
+        : this.nodes.newConnection(address);
+    const attempt = new Attempt(this.nodes, address, connection, now, onEnd);
     // After one outage, a connection to another node can be dead too, and would count twice. A
     // node that cannot be reached must not keep its place among the attempts of a query.
     const mustProbe = this.request.isQuery && this.#lost + this.#open.length > 0;
@@ -124,20 +182,21 @@ export class Call {
   }
 
   #pause(): number {
-    const rounds = Math.floor(this.#attempts / this.#addresses.length);
+    const rounds = Math.floor(this.#attempts / this.nodes.addresses.length);
     return rounds === 0 ? 0 : Math.min(PAUSE_MIN_MS * 2 ** rounds, PAUSE_MAX_MS);
   }
 
-  #onFailure(attempt: Attempt, failure: Failure): void {
+  #onFailure(attempt: Attempt, failure: Failure, now: number): void {
     const { kind, retryAfterMs = 0 } = failure;
     attempt.stop();
     this.#open = this.#open.filter((other) => other !== attempt);
     // A longer pause could cost the lock.
     const pause = Math.min(retryAfterMs, this.request.isUrgent ? this.patience : Infinity);
-    this.#tried.set(attempt.address, { notBefore: performance.now() + pause, failure });
+    this.#failures ??= new Map();
+    this.#failures.set(attempt.address, { notBefore: now + pause, failure });
     const denies = (address: Address): boolean =>
-      this.#tried.get(address)?.failure?.kind === "denied";
-    if (kind === "final" || this.#addresses.every(denies)) {
+      this.#failures?.get(address)?.failure.kind === "denied";
+    if (kind === "final" || this.nodes.addresses.every(denies)) {
       this.isKeyReused = failure.code === "key_reused";
       throw this.#errorOf(attempt.address.url, failure);
     }
@@ -177,9 +236,9 @@ export class Call {
 
   #allReasons(): string {
     if (this.#isClosed()) return "the client is closed";
-    const reasons = [...this.#tried].map(
-      ([{ url }, { failure }]) => `${url}: ${failure?.text ?? "no answer in time"}`,
-    );
+    const texts = new Map(this.#open.map(({ address }) => [address, "no answer in time"]));
+    this.#failures?.forEach(({ failure }, address) => texts.set(address, failure.text));
+    const reasons = [...texts].map(([{ url }, text]) => `${url}: ${text}`);
     return reasons.join("; ") || "the call has ended before its turn";
   }
 }

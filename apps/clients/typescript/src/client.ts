@@ -1,7 +1,6 @@
-import { randomUUID } from "node:crypto";
-
 import { Call } from "./calls.js";
 import { tlsOptions } from "./credentials.js";
+import { newKey } from "./keys.js";
 import { type HeldLock, type LockOptions, LockSession } from "./lock.js";
 import { Nodes, type Request, segment, withParameters } from "./nodes.js";
 import { follow } from "./streams.js";
@@ -152,30 +151,31 @@ export class Client {
     value: unknown,
     options: CommandOptions,
   ): Promise<T> {
-    const key = options.key ?? randomUUID();
-    if (!/^[!-~]([ -~]{0,238}[!-~])?$/.test(key)) {
+    const key = options.key ?? newKey();
+    const isRepeat = options.key !== undefined;
+    if (isRepeat && !/^[!-~]([ -~]{0,238}[!-~])?$/.test(key)) {
       throw new TypeError("a key must be 1 to 240 characters of ASCII, without outer spaces");
     }
-    const isRepeat = options.key !== undefined;
     const { timeoutMs = this.#timeout, signal } = options;
     const deadline = performance.now() + timeoutMs;
     const request = { method, path, field, body: encode(value, "sorted"), key, isRepeat };
     // The key may be from a client of release 0.5.0, which has sent this form.
     const plainBody = isRepeat ? encode(value, "as given") : undefined;
-    const call = new Call(this.nodes, request);
+    const call = new Call<Record<string, T>>(this.nodes, request);
     try {
-      return (await call.run<Record<string, T>>(timeoutMs, signal))[field] as T;
+      return (await call.run(timeoutMs, signal))[field] as T;
     } catch (error) {
       if (!(call.isKeyReused && plainBody)) throw error;
     }
     const plainPath = path.replace(/%2[1789AE]/g, decodeURIComponent);
-    const plain = new Call(this.nodes, { ...request, path: plainPath, body: plainBody });
-    return (await plain.run<Record<string, T>>(deadline - performance.now(), signal))[field] as T;
+    const plain = { ...request, path: plainPath, body: plainBody };
+    const left = { timeoutMs: deadline - performance.now(), signal };
+    return (await this.call<Record<string, T>>(plain, left))[field] as T;
   }
 
   /** @internal */
   call<T>(request: Request, { timeoutMs, signal }: CallOptions): Promise<T> {
-    return new Call(this.nodes, request).run(timeoutMs ?? this.#timeout, signal);
+    return new Call<T>(this.nodes, request).run(timeoutMs ?? this.#timeout, signal);
   }
 }
 

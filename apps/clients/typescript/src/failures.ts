@@ -1,3 +1,4 @@
+import type { Response } from "./responses.js";
 import { decode } from "./values.js";
 
 /** The TLS alerts with which a server ends a handshake, before it reads any request. */
@@ -25,21 +26,25 @@ export interface Failure {
   retryAfterMs?: number;
 }
 
-export type Outcome = { kind: "answer"; body: unknown } | Failure;
+export interface Answer {
+  kind: "answer";
+  body: unknown;
+}
 
-export type Headers = Record<string, string | string[] | undefined>;
+export type Outcome = Answer | Failure;
 
 /** A successful answer has this field. */
-export function outcomeOf(status: number, headers: Headers, text: string, field: string): Outcome {
+export function outcomeOf(response: Response, field: string): Outcome {
+  const { status } = response;
   let body: Record<string, unknown>;
   try {
-    body = (decode(text) ?? {}) as Record<string, unknown>;
+    body = (decode(response.text) ?? {}) as Record<string, unknown>;
   } catch {
     body = {};
   }
   if (status === 200 && body[field] !== undefined) return { kind: "answer", body };
   const { error, code } = body as { error?: unknown; code?: string };
-  const retryAfterMs = millisecondsOf(String(headers["retry-after"] ?? 0));
+  const retryAfterMs = millisecondsOf(response.header("retry-after") ?? "0");
   const isTemporary = [408, 429, 503].includes(status);
   if (typeof error !== "string") {
     // A proxy has answered. It may have passed the request on, and knows no other attempt.

@@ -1,8 +1,8 @@
-import { randomUUID } from "node:crypto";
 import { setMaxListeners } from "node:events";
 
 import { Call, PATIENCE_MS } from "./calls.js";
 import { LockBusy, LockLost, OutcomeUnknown, Rejected, Unavailable } from "./errors.js";
+import { newKey } from "./keys.js";
 import { type Nodes, type Request, segment } from "./nodes.js";
 import { follow } from "./streams.js";
 import { type Integer, encode } from "./values.js";
@@ -176,11 +176,11 @@ export class LockSession {
     const own = this.#id === undefined ? { ttl: this.#ttl / 1000 } : { session: this.#id };
     const body = encode({ wait: true, mode: this.#mode, ...own }, "as given");
     const isRepeat = this.#id !== undefined || this.#key !== undefined;
-    const key = isRepeat ? this.#key : randomUUID();
+    const key = isRepeat ? this.#key : newKey();
     this.#key = undefined;
     try {
       const request = { ...this.#post(body), key, isRepeat, isUrgent: isRepeat, outlivesClient };
-      const answer = await this.#call(request).run<Acquired>(timeout, signal);
+      const answer = await this.#call(request).run(timeout, signal);
       this.#id = answer.session;
       return answer.token;
     } catch (error) {
@@ -223,7 +223,7 @@ export class LockSession {
       }
       const began = new Moment();
       const call = this.#call({ ...this.#post(body), isUrgent: true });
-      const answer = await call.run<Acquired>(this.#timeLeft(), signal);
+      const answer = await call.run(this.#timeLeft(), signal);
       if (answer.token === null || BigInt(answer.token) !== token || this.#timeLeft() <= 0) return;
       this.#renewed = began;
     }
@@ -248,7 +248,7 @@ export class LockSession {
     return this.#ttl * LOST_AFTER - this.#renewed.age();
   }
 
-  #call(request: Request): Call {
+  #call(request: Request): Call<Acquired> {
     return new Call(this.nodes, request, Math.min(PATIENCE_MS, this.#ttl / 10));
   }
 }

@@ -1,16 +1,13 @@
-import { Client as Connection, buildConnector } from "undici";
+import { isIP } from "node:net";
 
+import { Alarms } from "./alarms.js";
+import { Connection, type Endpoint } from "./connection.js";
 import type { TlsOptions } from "./credentials.js";
 import { Names } from "./names.js";
 import { Turns } from "./waits.js";
 
 /** Further calls wait for their turn, within their timeout. */
 const CALLS_MAX = 256;
-
-/** A node closes an idle connection later than this, so no request meets that close. */
-const IDLE_MS = 2000;
-
-const CONNECT_MS = 5000;
 
 export type Parameters = Record<string, string | number | bigint | undefined>;
 
@@ -33,26 +30,27 @@ export interface Request {
 
 export interface Address {
   url: string;
-  origin: string;
+  endpoint: Endpoint;
   /** The path before `/v1`. A request adds its own as text: a URL would resolve a name `..`. */
   prefix: string;
-  /** Each opens its socket again when it is needed. The last one was used last. */
+  /** The lines that each request has in its head. */
+  headers: string;
+  /** The last one was used last. */
   idle: Connection[];
 }
 
 /** The addresses of the nodes, and the connections to them. */
 export class Nodes {
   readonly addresses: Address[];
-  readonly headers: Record<string, string>;
   readonly turns = new Turns(CALLS_MAX);
+  readonly alarms = new Alarms();
   /** `close` calls these. */
   readonly onClose = new Set<() => void>();
   /** `close` waits for these, so that the process leaves no session of a lock behind. */
   readonly departures = new Set<Promise<void>>();
   isClosed = false;
   /** The node that has answered last. */
-  preferred?: Address;
-  readonly #connect: buildConnector.connector;
+  preferred: Address;
 
   constructor(urls: string | string[], tls: TlsOptions, token = "", allowPlainToken = false) {
     const listed = typeof urls === "string" ? urls.split(/[\s,]+/).filter(Boolean) : urls;
@@ -71,27 +69,25 @@ export class Nodes {
           "allowPlainToken: true if the network encrypts it",
       );
     }
+    const { lookup } = new Names(parsed.map(hostOf).filter((host) => !isIP(host)));
+    const authorization = token ? `authorization: Bearer ${token}\r\n` : "";
     const distinct = new Set(parsed.map((url) => url.href.replace(/\/+$/, "")));
-    this.addresses = [...distinct].map((url) => {
-      const { origin } = new URL(url);
-      return { url, origin, prefix: url.slice(origin.length), idle: [] };
+    this.addresses = [...distinct].map((text) => {
+      const url = new URL(text);
+      return {
+        url: text,
+        endpoint: { ...endpointOf(url, tls), lookup, autoSelectFamily: true },
+        prefix: text.slice(url.origin.length),
+        headers: `host: ${url.host}\r\n${authorization}`,
+        idle: [],
+      };
     });
-    this.headers = token ? { authorization: `Bearer ${token}` } : {};
-    const hosts = parsed.map((url) => url.hostname).filter((host) => !host.startsWith("["));
-    const { lookup } = new Names(hosts);
-    const options = { ...tls, lookup, autoSelectFamily: true, timeout: CONNECT_MS };
-    const connect = buildConnector(options);
-    this.#connect = (target, callback) =>
-      connect(target, (...result) => {
-        // A TLS alert does not destroy the socket, so undici would only report the later close.
-        const [, socket] = result;
-        socket?.once("error", (error: Error) => socket.destroy(error));
-        callback(...result);
-      });
+    this.preferred = this.addresses[0] as Address;
   }
 
-  inOrder(): Address[] {
-    const first = this.preferred ? this.addresses.indexOf(this.preferred) : 0;
+  /** All addresses in a circle, which ends with this one. */
+  after(last: Address): Address[] {
+    const first = this.addresses.indexOf(last) + 1;
     return [...this.addresses.slice(first), ...this.addresses.slice(0, first)];
   }
 
@@ -101,9 +97,10 @@ export class Nodes {
 
   async close(): Promise<void> {
     this.isClosed = true;
+    this.alarms.ringEarly();
     for (const interrupt of this.onClose) interrupt();
     const idle = this.addresses.flatMap((address) => address.idle.splice(0));
-    await Promise.all(idle.map((connection) => connection.destroy()));
+    for (const connection of idle) connection.close();
     while (this.departures.size > 0) await Promise.all(this.departures);
   }
 
@@ -118,21 +115,30 @@ export class Nodes {
     };
   }
 
-  /** The caller must destroy it, or pass it to `keep`. */
-  newConnection({ origin }: Address): Connection {
-    return new Connection(origin, {
-      connect: this.#connect,
-      keepAliveTimeout: IDLE_MS,
-      keepAliveMaxTimeout: IDLE_MS,
-      headersTimeout: 0,
-      bodyTimeout: 0,
-    });
+  /** The caller must close it, or pass it to `keep`. */
+  newConnection({ endpoint }: Address): Connection {
+    return new Connection(endpoint);
+  }
+
+  /** Like `newConnection`, but it prefers an idle one. */
+  connection(address: Address, now: number): Connection {
+    for (let idle; (idle = address.idle.pop()); idle.close()) {
+      if (idle.isUsable(now)) return idle;
+    }
+    return this.newConnection(address);
   }
 
   keep(address: Address, connection: Connection): void {
-    if (this.isClosed) void connection.destroy();
+    if (this.isClosed) connection.close();
     else address.idle.push(connection);
+    // Under a steady load, no call reaches the oldest ones.
+    if (address.idle[0]?.isClosed) address.idle.shift();
   }
+}
+
+/** The first lines of a request. */
+export function headOf({ prefix, headers }: Address, method: string, path: string): string {
+  return `${method} ${prefix}${path} HTTP/1.1\r\n${headers}`;
 }
 
 /** A name as one part of a path, as the Python client writes it. A proxy might resolve `..`. */
@@ -147,6 +153,20 @@ export function withParameters(path: string, parameters: Parameters): string {
     if (value !== undefined) query.set(name, String(value));
   }
   return query.size > 0 ? `${path}?${query.toString()}` : path;
+}
+
+function endpointOf(url: URL, tls: TlsOptions): Endpoint {
+  const host = hostOf(url);
+  if (url.protocol === "http:") return { host, port: Number(url.port || 80) };
+  // TLS has no place for an address as the name of a server.
+  const servername = isIP(host) ? undefined : host;
+  const options = { ...tls, servername, ALPNProtocols: ["http/1.1"] };
+  return { host, port: Number(url.port || 443), tls: options };
+}
+
+/** An address of IPv6 loses its brackets. */
+function hostOf({ hostname }: URL): string {
+  return hostname.replace(/[[\]]/g, "");
 }
 
 function isLoopback({ hostname }: URL): boolean {

@@ -1,15 +1,18 @@
-import { type EventSourceMessage, createParser } from "eventsource-parser";
-import type { Client as Connection } from "undici";
-
 import { PAUSE_MAX_MS } from "./calls.js";
+import type { Connection } from "./connection.js";
 import { Rejected } from "./errors.js";
+import { type Block, EventParser } from "./events.js";
 import { type Failure, failureOf, outcomeOf } from "./failures.js";
-import type { Address, Nodes } from "./nodes.js";
+import { type Address, type Nodes, headOf } from "./nodes.js";
+import type { Response } from "./responses.js";
 import { type Lagged, decode } from "./values.js";
 import { Wakeup, onAbort } from "./waits.js";
 
 /** After this time, a silent node counts as failed. A node sends something every 2 s. */
 const SILENCE_MAX_MS = 5000;
+
+/** With more unread characters than this, the node has to wait for the program. */
+const UNREAD_MAX = 65_536;
 
 const LASTING_STATUSES = [400, 401, 403, 404, 409];
 
@@ -23,12 +26,13 @@ export async function* follow<Body, Item>(
   itemOf: (body: Body) => Item,
   signal?: AbortSignal,
 ): AsyncGenerator<Item | Lagged> {
-  const addresses = nodes.inOrder();
-  const headers = { ...nodes.headers };
+  const { addresses } = nodes;
   const interrupted = new Wakeup();
-  let connection: Connection | undefined;
+  let stream: Stream | undefined;
+  let cluster: string | undefined;
+  let lastId: string | undefined;
   const interrupt = (): void => {
-    void connection?.destroy();
+    stream?.close();
     interrupted.set();
   };
   const isOver = (): boolean => {
@@ -41,46 +45,31 @@ export async function* follow<Body, Item>(
   let failures = 0;
   let denials = 0;
   try {
-    for (let turn = 0; !isOver(); turn++) {
+    for (let turn = addresses.indexOf(nodes.preferred); !isOver(); turn++) {
       const address = addresses[turn % addresses.length] as Address;
-      let failure: Failure = { kind: "died", text: "the stream has ended", status: 0 };
-      connection = nodes.newConnection(address);
-      try {
-        const response = await connection.request({
-          path: address.prefix + path,
-          method: "GET",
-          headers,
-          headersTimeout: SILENCE_MAX_MS,
-          bodyTimeout: SILENCE_MAX_MS,
-        });
-        if (response.statusCode !== 200) {
-          const text = await response.body.text();
-          failure = outcomeOf(response.statusCode, response.headers, text, "") as Failure;
-        } else {
-          // The numbers of messages mean nothing in another cluster. The ids of `/v1/events` name
-          // their cluster, and continue there with `Lagged`.
-          const cluster = response.headers["cluster-id"];
-          if (path.includes("?follow") && cluster) headers["cluster-id"] = String(cluster);
-          let count = 0;
-          reading: for await (const events of eventsOf(response.body)) {
-            for (const { id, event, data } of events) {
-              if (isOver()) return;
-              if (id) headers["last-event-id"] = id;
-              if (event === "error") {
-                failure.text = (decode(data) as { error: string }).error;
-                if (id) yield { type: "lagged", reason: failure.text };
-                break reading;
-              }
-              // A node that cannot serve may still begin the stream.
-              if (++count > 1) failures = 0;
-              if (data !== "") yield decoded(data, itemOf);
-            }
+      const resume = headerLine("cluster-id", cluster) + headerLine("last-event-id", lastId);
+      const request = `${headOf(address, "GET", path)}${resume}\r\n`;
+      stream = new Stream(nodes.newConnection(address), request);
+      let count = 0;
+      reading: for (let blocks; (blocks = await stream.nextBlocks()); ) {
+        // The numbers of messages mean nothing in another cluster. The ids of `/v1/events` name
+        // their cluster, and continue there with `Lagged`.
+        if (count === 0 && path.includes("?follow")) cluster = stream.cluster() ?? cluster;
+        for (const { id, event, data } of blocks) {
+          if (isOver()) return;
+          if (id) lastId = id;
+          if (event === "error") {
+            stream.failure = { kind: "died", text: reasonOf(data), status: 0 };
+            if (id) yield { type: "lagged", reason: stream.failure.text };
+            break reading;
           }
+          // A node that cannot serve may still begin the stream.
+          if (++count > 1) failures = 0;
+          if (data) yield decoded(data, itemOf);
         }
-      } catch (error) {
-        failure = failureOf(error, true);
       }
-      void connection.destroy();
+      const { failure } = stream;
+      stream.close();
       if (isOver()) return;
       denials = failure.kind === "denied" ? denials + 1 : 0;
       const isLasting = failure.kind === "final" && LASTING_STATUSES.includes(failure.status);
@@ -97,7 +86,71 @@ export async function* follow<Body, Item>(
   } finally {
     forgetSignal();
     nodes.onClose.delete(interrupt);
-    void connection?.destroy();
+    stream?.close();
+  }
+}
+
+/** The events of one node. */
+class Stream {
+  /** Why there are no further events. */
+  failure: Failure = { kind: "died", text: "the stream has ended", status: 0 };
+  readonly #parser = new EventParser();
+  readonly #wakeup = new Wakeup();
+  #response?: Response;
+  #hasEnded = false;
+
+  constructor(
+    private readonly connection: Connection,
+    request: string,
+  ) {
+    connection.send(request, (response, error) => {
+      this.#response = response;
+      const isStream = response.status === 200;
+      if (error) this.failure = failureOf(error, true);
+      else if (response.isComplete && !isStream) this.failure = outcomeOf(response, "") as Failure;
+      if (error || response.isComplete) this.#hasEnded = true;
+      else if (isStream && response.text.length > UNREAD_MAX) connection.pause();
+      this.#wakeup.set();
+    });
+  }
+
+  cluster(): string | undefined {
+    return this.#response?.header("cluster-id");
+  }
+
+  /** Returns the events that have arrived, or nothing after the last one. */
+  async nextBlocks(): Promise<Block[] | undefined> {
+    for (;;) {
+      if (this.#response?.status === 200 && this.#response.text !== "") {
+        const blocks = this.#parser.read(this.#response.text);
+        this.#response.text = "";
+        this.connection.resume();
+        return blocks;
+      }
+      if (this.#hasEnded) return undefined;
+      if (!(await this.#wakeup.wait(SILENCE_MAX_MS))) {
+        this.connection.close(new Error("no answer in time"));
+      }
+    }
+  }
+
+  close(): void {
+    this.#hasEnded = true;
+    this.connection.close();
+    this.#wakeup.set();
+  }
+}
+
+/** The value comes from a server, and must not add a line to the request. */
+function headerLine(name: string, value?: string): string {
+  return value ? `${name}: ${value.replace(/[^ -~]/g, "?")}\r\n` : "";
+}
+
+function reasonOf(json = ""): string {
+  try {
+    return String((decode(json) as { error: unknown }).error);
+  } catch {
+    return "the node has ended the stream with an error";
   }
 }
 
@@ -106,20 +159,5 @@ function decoded<Body, Item>(json: string, itemOf: (body: Body) => Item): Item |
     return itemOf(decode(json) as Body);
   } catch (error) {
     return { type: "lagged", reason: `an event cannot be decoded: ${String(error)}` };
-  }
-}
-
-async function* eventsOf(body: AsyncIterable<Uint8Array>): AsyncGenerator<EventSourceMessage[]> {
-  const events: EventSourceMessage[] = [];
-  const parser = createParser({ onEvent: (event) => events.push(event) });
-  const decoder = new TextDecoder();
-  let isAtLineStart = false;
-  for await (const chunk of body) {
-    const text = decoder.decode(chunk, { stream: true });
-    // The library skips an event without data, but its id is the position of a quiet stream.
-    if (isAtLineStart && text.startsWith("\n")) parser.feed("data:\n");
-    parser.feed(text.replaceAll("\n\n", "\ndata:\n\n"));
-    isAtLineStart = text.endsWith("\n");
-    yield events.splice(0);
   }
 }

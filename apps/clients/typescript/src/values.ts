@@ -60,11 +60,16 @@ export function encode(value: unknown, order: "sorted" | "as given"): string {
 function hasLargeNumber(value: unknown): boolean {
   if (typeof value === "number") return Math.abs(value) > Number.MAX_SAFE_INTEGER;
   if (typeof value !== "object" || value === null) return false;
-  return (Array.isArray(value) ? value : Object.values(value)).some(hasLargeNumber);
+  if (Array.isArray(value)) return value.some(hasLargeNumber);
+  for (const name in value) {
+    if (hasLargeNumber((value as Record<string, unknown>)[name])) return true;
+  }
+  return false;
 }
 
 /** Like `JSON.stringify`, it returns nothing for a value that an object omits. */
 function textOf(value: unknown, sorts: boolean): string | undefined {
+  if (typeof value === "string") return quoted(value);
   if (typeof value === "bigint") return String(value);
   if (typeof value === "number") {
     if (!Number.isFinite(value)) throw new TypeError(`JSON has no ${value}`);
@@ -79,7 +84,8 @@ function textOf(value: unknown, sorts: boolean): string | undefined {
   if (Array.isArray(value)) {
     return `[${Array.from(value, (item) => textOf(item, sorts) ?? "null").join()}]`;
   }
-  if (types.isBoxedPrimitive(value)) return textOf(value.valueOf(), sorts);
+  const isPlain = Object.getPrototypeOf(value) === Object.prototype;
+  if (!isPlain && types.isBoxedPrimitive(value)) return textOf(value.valueOf(), sorts);
   const fields = value as Record<string, unknown> & { toJSON?: () => unknown };
   if (typeof fields.toJSON === "function") return textOf(fields.toJSON(), sorts);
   const names = Object.keys(fields);
@@ -87,9 +93,14 @@ function textOf(value: unknown, sorts: boolean): string | undefined {
   const texts = [];
   for (const name of names) {
     const text = textOf(fields[name], sorts);
-    if (text !== undefined) texts.push(`${JSON.stringify(name)}:${text}`);
+    if (text !== undefined) texts.push(`${quoted(name)}:${text}`);
   }
   return `{${texts.join()}}`;
+}
+
+/** Most texts need no escapes, and the test is faster than `JSON.stringify`. */
+function quoted(text: string): string {
+  return /^[\w .:/-]*$/.test(text) ? `"${text}"` : JSON.stringify(text);
 }
 
 /** The operator `<` would sort an emoji before U+FFFD. */

@@ -1,26 +1,30 @@
 /** A flag for which one task can wait. */
 export class Wakeup {
   #isSet = false;
-  #wake?: () => void;
+  #wake?: (isSet: boolean) => void;
   #timer?: NodeJS.Timeout;
 
   set(): void {
-    const wake = this.#wake;
-    this.#wake = undefined;
-    this.#isSet = !wake;
-    clearTimeout(this.#timer);
-    wake?.();
+    this.#isSet = true;
+    if (this.#wake) this.#endWait();
   }
 
-  /** Waits until the flag is set, for at most this long, and clears it. */
-  wait(milliseconds: number): Promise<void> {
+  /** Waits until the flag is set, for at most this long. Returns the flag, and clears it. */
+  wait(milliseconds: number): Promise<boolean> {
     return new Promise((wake) => {
       this.#wake = wake;
-      if (this.#isSet) return this.set();
+      if (this.#isSet) return this.#endWait();
       // Node.js keeps a list for each duration, and a longer timer would fire at once.
       const whole = Math.min(Math.max(Math.round(milliseconds), 0), 2 ** 31 - 1);
-      this.#timer = setTimeout(() => this.set(), whole);
+      this.#timer = setTimeout(() => this.#endWait(), whole);
     });
+  }
+
+  #endWait(): void {
+    clearTimeout(this.#timer);
+    this.#wake?.(this.#isSet);
+    this.#wake = undefined;
+    this.#isSet = false;
   }
 }
 
@@ -35,6 +39,7 @@ export interface Turn {
 export class Turns {
   #first?: Turn;
   #last?: Turn;
+  #isWaking = false;
 
   constructor(private free: number) {}
 
@@ -51,16 +56,19 @@ export class Turns {
   end(turn: Turn): void {
     turn.wake = undefined;
     if (!turn.hasCome) return;
-    let next = this.#first;
-    while (next && !next.wake) next = next.next;
-    this.#first = next?.next;
-    if (next) {
-      next.hasCome = true;
+    this.free += 1;
+    // A caller can end its turn within `wake`. With a long queue, that must not be a recursion.
+    if (this.#isWaking) return;
+    this.#isWaking = true;
+    for (let next; this.free > 0 && (next = this.#first); ) {
+      this.#first = next.next;
       next.next = undefined;
-      next.wake?.();
-    } else {
-      this.free += 1;
+      if (!next.wake) continue;
+      this.free -= 1;
+      next.hasCome = true;
+      next.wake();
     }
+    this.#isWaking = false;
   }
 }
 
