@@ -12,7 +12,8 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any, Self
 
-from .calls import Call, Request
+from .attempt import Request
+from .calls import Call
 from .credentials import tls_context
 from .errors import OutcomeUnknown
 from .lock import HeldLock, LockSession

@@ -1,6 +1,5 @@
 """What the end of one attempt says about its request."""
 
-import json
 import math
 import re
 import ssl
@@ -10,7 +9,8 @@ from email.utils import parsedate_to_datetime
 from enum import Enum, auto
 from typing import Any
 
-import aiohttp
+from .responses import Response
+from .values import decode
 
 REFUSED_CREDENTIAL = re.compile(r"ALERT_(\w*CERTIFICATE\w*|UNKNOWN_CA|ACCESS_DENIED)")
 """The TLS alerts with which a server ends a handshake, before it reads any request."""
@@ -44,18 +44,18 @@ class Failure:
     """The seconds for which the node wants no further attempt."""
 
 
-def outcome_of(response: aiohttp.ClientResponse, content: bytes, field: str) -> Any:
+def outcome_of(response: Response, field: str) -> Any:
     """The JSON of a successful answer, which has this field, or a `Failure`."""
     status = response.status
     try:
-        body = json.loads(content.decode())
+        body = decode(response.body.decode())
     except (ValueError, RecursionError):
         body = None
     if not isinstance(body, dict):
         body = {}
     if status == 200 and field in body:
         return body
-    retry_after = seconds_of(response.headers.get("Retry-After", "0"))
+    retry_after = seconds_of(response.header(b"retry-after") or "0")
     if "error" not in body:
         # A proxy has answered. It may have passed the request on, and knows no other attempt.
         kind = Kind.FINAL if 300 <= status < 500 and status not in (408, 429) else Kind.UNKNOWN
@@ -71,12 +71,9 @@ def outcome_of(response: aiohttp.ClientResponse, content: bytes, field: str) -> 
 
 
 def failure_of(error: Exception, is_sent: bool) -> Failure:
-    cause: BaseException | None = error
-    while cause:
-        if isinstance(cause, ssl.SSLError) and (alert := REFUSED_CREDENTIAL.search(str(cause))):
-            text = f"the node refuses the credential: {alert[1].lower().replace('_', ' ')}"
-            return Failure(Kind.DENIED, text, 401, "outcome_unknown")
-        cause = cause.__cause__
+    if isinstance(error, ssl.SSLError) and (alert := REFUSED_CREDENTIAL.search(str(error))):
+        text = f"the node refuses the credential: {alert[1].lower().replace('_', ' ')}"
+        return Failure(Kind.DENIED, text, 401, "outcome_unknown")
     text = "no answer in time" if isinstance(error, TimeoutError) else str(error)
     return Failure(Kind.DIED if is_sent else Kind.UNSENT, text or type(error).__name__)
 

@@ -3,9 +3,11 @@
 import asyncio
 import ctypes
 import os
+import selectors
 import sys
 import threading
-from collections.abc import Coroutine
+from collections import deque
+from collections.abc import Callable, Coroutine
 from concurrent.futures import Future
 from typing import Any, Generic, TypeVar
 
@@ -24,18 +26,38 @@ class LoopThread:
         self.loop: asyncio.AbstractEventLoop | None = None
         self.starting = threading.Lock()
         self.tasks: set[asyncio.Task[Any]] = set()
+        self.inbox: deque[Callable[[], object]] = deque()
+        self.is_notified = False
 
-    def running_loop(self) -> asyncio.AbstractEventLoop:
+    def call_soon(self, function: Callable[[], object]) -> asyncio.AbstractEventLoop:
+        """Any thread may call this. Returns the loop that runs the function."""
         if self.loop is None:
             with self.starting:
                 self.loop = self.loop or start_loop()
+        self.inbox.append(function)
+        # A notification is a system call, at which the threads fight for the interpreter.
+        if not self.is_notified:
+            try:
+                self.is_notified = True
+                self.loop.call_soon_threadsafe(self.empty_inbox)
+            except BaseException:
+                # Even after Ctrl-C, other threads rely on this notification.
+                self.loop.call_soon_threadsafe(self.empty_inbox)
+                raise
         return self.loop
+
+    def empty_inbox(self) -> None:
+        self.is_notified = False
+        for _ in range(len(self.inbox)):
+            self.inbox.popleft()()
 
     def on_fork(self) -> None:
         # The cleanup of the parent's tasks would remove their sockets from the parent's loop. This
         # reference lasts even while Python exits.
-        ctypes.pythonapi.Py_IncRef(ctypes.py_object((self.loop, self.tasks)))
+        ctypes.pythonapi.Py_IncRef(ctypes.py_object((self.loop, self.tasks, self.inbox)))
         self.tasks = set()
+        self.inbox = deque()
+        self.is_notified = False
         self.loop = None
         self.starting = threading.Lock()
 
@@ -49,11 +71,11 @@ class Job(Generic[T]):
     """A coroutine on that thread. It costs less than `asyncio.run_coroutine_threadsafe`."""
 
     def __init__(self, work: Coroutine[Any, Any, T]) -> None:
-        self.loop = THREAD.running_loop()
+        self.work = work
         self.task: asyncio.Task[T]
         self.running = threading.Lock()
         self.running.acquire()
-        self.loop.call_soon_threadsafe(self.start, work)
+        self.loop = THREAD.call_soon(self.start)
 
     def result(self) -> T:
         try:
@@ -68,7 +90,7 @@ class Job(Generic[T]):
     def cancel(self) -> None:
         """Also waits for the cleanup of the coroutine, because the process may end next."""
         if self.is_served():
-            self.loop.call_soon_threadsafe(lambda: self.task.cancel())
+            THREAD.call_soon(lambda: self.task.cancel())
             if self.running.acquire(timeout=CLEANUP_MAX):
                 self.running.release()
 
@@ -76,8 +98,8 @@ class Job(Generic[T]):
         """Its thread does not run in the child of a fork, or while Python exits."""
         return self.loop is THREAD.loop and not sys.is_finalizing()
 
-    def start(self, work: Coroutine[Any, Any, T]) -> None:
-        self.task = self.loop.create_task(work)
+    def start(self) -> None:
+        self.task = asyncio.get_running_loop().create_task(self.work)
         self.task.add_done_callback(self.on_end)
         THREAD.tasks.add(self.task)
 
@@ -91,7 +113,7 @@ def start_loop() -> asyncio.AbstractEventLoop:
 
     def serve() -> None:
         try:
-            loop = asyncio.new_event_loop()
+            loop = new_loop()
             loop.call_soon(started.set_result, loop)
             loop.run_forever()
         except Exception as error:
@@ -99,3 +121,21 @@ def start_loop() -> asyncio.AbstractEventLoop:
 
     threading.Thread(target=serve, name="paxos_client", daemon=True).start()
     return started.result()
+
+
+def new_loop() -> asyncio.AbstractEventLoop:
+    """Under gevent, its thread is a greenlet, which lives on in the child of a fork. There it must
+    stop without any cleanup, because it shares its sockets with the parent."""
+    if sys.platform == "win32":
+        return asyncio.new_event_loop()
+    process = os.getpid()
+
+    # gevent may replace the base class after the import of this module.
+    class Selector(selectors.DefaultSelector):
+        def select(self, timeout: float | None = None) -> list[tuple[selectors.SelectorKey, int]]:
+            ready = super().select(timeout)
+            if os.getpid() != process:
+                threading.Event().wait()
+            return ready
+
+    return asyncio.SelectorEventLoop(Selector())

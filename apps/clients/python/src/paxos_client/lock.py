@@ -11,7 +11,8 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import aclosing, asynccontextmanager, suppress
 from typing import Any
 
-from .calls import PATIENCE, Call, Request
+from .attempt import Request
+from .calls import PATIENCE, Call
 from .errors import LockBusy, LockLost, OutcomeUnknown, PaxosError, Rejected, Unavailable
 from .nodes import Nodes, segment
 from .streams import Stream

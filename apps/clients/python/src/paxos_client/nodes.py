@@ -4,12 +4,12 @@ import asyncio
 import ipaddress
 import re
 import ssl
-from collections import deque
 from collections.abc import Mapping, Sequence
 from urllib.parse import quote, urlencode
 
 from yarl import URL
 
+from .connection import Address
 from .pool import Pool
 
 
@@ -33,24 +33,24 @@ class Nodes:
                 f"{exposed[0]} would get the token unencrypted: use https, or pass "
                 "allow_plain_token=True if the network encrypts it"
             )
-        self.urls = list(dict.fromkeys(str(url).rstrip("/") for url in parsed))
-        self.preferred = self.urls[0]
+        authorization = f"authorization: Bearer {token}\r\n" if token else ""
+        distinct = {str(url).rstrip("/"): url for url in parsed}
+        self.addresses = [address_of(url, tls, authorization) for url in distinct.values()]
+        self.preferred = self.addresses[0]
         """The node that has answered last."""
         self.is_closed = False
-        self._tls = tls
-        self._headers = {"Authorization": f"Bearer {token}"} if token else {}
         self._pool: Pool | None = None
 
     def pool(self) -> Pool:
         """Connections belong to one event loop. The child of a fork has another one."""
         if self._pool is None or self._pool.loop is not asyncio.get_running_loop():
-            self._pool = Pool(self._tls, self._headers)
+            self._pool = Pool()
         return self._pool
 
-    def in_order(self) -> deque[str]:
-        urls = deque(self.urls)
-        urls.rotate(-self.urls.index(self.preferred))
-        return urls
+    def after(self, last: Address) -> list[Address]:
+        """All addresses in a circle, which ends with this one."""
+        first = self.addresses.index(last) + 1
+        return self.addresses[first:] + self.addresses[:first]
 
     def check_is_open(self) -> None:
         if self.is_closed:
@@ -79,6 +79,17 @@ def parse(url: str) -> URL:
         pass
     # The text may contain a password, so the error must not quote it.
     raise ValueError("give each node as an address like https://h1:8400, without a user")
+
+
+def address_of(url: URL, tls: ssl.SSLContext, authorization: str) -> Address:
+    return Address(
+        url=str(url).rstrip("/"),
+        host=url.raw_host or "",
+        port=url.port or 0,
+        tls=tls if url.scheme == "https" else None,
+        prefix=url.raw_path.rstrip("/"),
+        headers=f"host: {url.host_port_subcomponent}\r\n{authorization}",
+    )
 
 
 def is_loopback(url: URL) -> bool:

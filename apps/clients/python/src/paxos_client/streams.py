@@ -1,24 +1,28 @@
 """Follows a stream of server-sent events from one node to the next."""
 
 import asyncio
-import json
 import logging
+import re
 from collections.abc import AsyncGenerator, Callable
 from contextlib import aclosing, closing, suppress
 from typing import Any, Generic, TypeVar
 
-import aiohttp
-
-from .calls import PAUSE_MAX, target
+from .calls import PAUSE_MAX
+from .connection import Address
 from .errors import Rejected
+from .events import Block, EventParser
 from .failures import Failure, Kind, failure_of, outcome_of
 from .nodes import Nodes
-from .values import Lagged
+from .pool import Pool
+from .values import Lagged, decode
 
 T = TypeVar("T")
 
 SILENCE_MAX = 5.0
 """Seconds after which a silent node counts as failed. A node sends something every 2 s."""
+
+UNREAD_MAX = 65_536
+"""With more unread bytes than this, the node has to wait for the program."""
 
 LASTING_STATUSES = (400, 401, 403, 404, 409)
 
@@ -38,13 +42,14 @@ class Stream(Generic[T]):
     async def batches(self) -> AsyncGenerator[list[T | Lagged], None]:
         """Yields each event once, or `Lagged` for one that no node can deliver. The events that
         arrive together stay together, so that they pass to another thread in one step."""
-        urls = self.nodes.in_order()
+        addresses = self.nodes.addresses
+        address = self.nodes.preferred
         denials = 0
         while True:
             self.nodes.check_is_open()
             self.failure = Failure(Kind.DIED, "the stream has ended")
             try:
-                async with aclosing(self.batches_of(urls[0])) as batches:
+                async with aclosing(self.batches_of(address)) as batches:
                     async for batch in batches:
                         yield batch
             except Exception as error:
@@ -53,35 +58,34 @@ class Stream(Generic[T]):
             failure = self.failure
             denials = denials + 1 if failure.kind is Kind.DENIED else 0
             is_lasting = failure.kind is Kind.FINAL and failure.status in LASTING_STATUSES
-            if is_lasting or denials == len(urls):
+            if is_lasting or denials == len(addresses):
                 raise Rejected(failure.text, failure.status, failure.code)
             self.failures += 1
-            level = logging.WARNING if self.failures == 2 * len(urls) else logging.DEBUG
-            log.log(level, "a watch continues at another node than %s: %r", urls[0], failure.text)
-            urls.rotate(-1)
-            if self.failures >= len(urls):
+            level = logging.WARNING if self.failures == 2 * len(addresses) else logging.DEBUG
+            log.log(level, "a watch leaves the node %s: %r", address.url, failure.text)
+            address = self.nodes.after(address)[0]
+            if self.failures >= len(addresses):
                 with suppress(TimeoutError):
                     async with self.nodes.pool().within(max(PAUSE_MAX, failure.retry_after)):
                         await asyncio.Future()
 
-    async def batches_of(self, url: str) -> AsyncGenerator[list[T | Lagged], None]:
-        pool = self.nodes.pool()
-        async with pool.within(SILENCE_MAX):
-            response = await pool.http.get(
-                target(url + self.path), headers=self.resume, allow_redirects=False
-            )
-        with closing(response):
-            if response.status != 200:
-                async with pool.within(SILENCE_MAX):
-                    self.failure = outcome_of(response, await response.read(), "")
-                return
-            # The numbers of messages mean nothing in another cluster. The ids of `/v1/events`
-            # name their cluster, and continue there with `Lagged`.
-            if "?follow" in self.path and "Cluster-Id" in response.headers:
-                self.resume["Cluster-Id"] = response.headers["Cluster-Id"]
+    async def batches_of(self, address: Address) -> AsyncGenerator[list[T | Lagged], None]:
+        # The values come from a server, and must not add a line to the request.
+        resume = "".join(
+            f"{name}: {re.sub('[^ -~]', '?', value)}\r\n" for name, value in self.resume.items()
+        )
+        request = f"{address.head('GET', self.path)}{resume}\r\n".encode()
+        parser = EventParser()
+        with closing(Download(self.nodes.pool(), address, request)) as download:
+            response = download.connection.response
             count = 0
-            rest = bytearray()
-            while blocks := await self.next_blocks(response, rest):
+            while data := await download.next_bytes():
+                # The numbers of messages mean nothing in another cluster. The ids of `/v1/events`
+                # name their cluster, and continue there with `Lagged`.
+                if not count and "?follow" in self.path:
+                    if cluster := response.header(b"cluster-id"):
+                        self.resume["Cluster-Id"] = cluster
+                blocks = parser.read(data)
                 batch, has_ended = self.batch_of(blocks)
                 count += len(blocks)
                 # A node that cannot serve may still begin the stream.
@@ -91,45 +95,68 @@ class Stream(Generic[T]):
                     yield batch
                 if has_ended:
                     return
+            if response.status != 200:
+                self.failure = outcome_of(response, "")
 
-    async def next_blocks(self, response: aiohttp.ClientResponse, rest: bytearray) -> list[str]:
-        """The texts of further events, or none at the end. `rest` keeps an incomplete one."""
-        while not self.nodes.is_closed:
-            async with self.nodes.pool().within(SILENCE_MAX):
-                chunk = await response.content.readany()
-            if not chunk:
-                break
-            searched = max(len(rest) - 1, 0)
-            rest += chunk
-            # A node ends each line with a line feed alone.
-            if (end := rest.rfind(b"\n\n", searched)) >= 0:
-                blocks = rest[:end].decode().split("\n\n")
-                del rest[: end + 2]
-                return blocks
-        return []
-
-    def batch_of(self, blocks: list[str]) -> tuple[list[T | Lagged], bool]:
+    def batch_of(self, blocks: list[Block]) -> tuple[list[T | Lagged], bool]:
         """Also returns whether the node has ended the stream with an error."""
         batch: list[T | Lagged] = []
-        for block in blocks:
-            fields = {}
-            for line in block.split("\n"):
-                name, _, value = line.partition(": ")
-                fields[name] = value
-            if "id" in fields:
-                self.resume["Last-Event-ID"] = fields["id"]
-            if "data" not in fields:
+        for last_id, event, data in blocks:
+            if last_id is not None:
+                self.resume["Last-Event-ID"] = last_id
+            if data is None:
                 continue
             try:
-                body = json.loads(fields["data"])
-                if fields.get("event") != "error":
+                body = decode(data)
+                if event != "error":
                     batch.append(self.item_of(body))
                     continue
-                self.failure = Failure(Kind.DIED, body["error"])
+                self.failure = Failure(Kind.DIED, str(body["error"]))
             except (ValueError, LookupError, TypeError, AttributeError, RecursionError) as error:
                 batch.append(Lagged(f"an event cannot be decoded: {error!r}"))
                 continue
-            if "id" in fields:
+            if last_id is not None:
                 batch.append(Lagged(self.failure.text))
             return batch, True
         return batch, False
+
+
+class Download:
+    """The body of one response, as it arrives."""
+
+    def __init__(self, pool: Pool, address: Address, request: bytes) -> None:
+        self.pool = pool
+        self.error: Exception | None = None
+        self.changed = asyncio.Event()
+        self.connection = pool.new_connection(address)
+        self.connection.send(request, self.on_response)
+        pool.on_close.add(self.close)
+
+    async def next_bytes(self) -> bytes:
+        """Returns none at the end. The body of an error stays in the response."""
+        response = self.connection.response
+        while True:
+            if response.status == 200 and response.body:
+                data = bytes(response.body)
+                response.body.clear()
+                self.connection.resume()
+                return data
+            if self.error:
+                raise self.error
+            if response.is_complete:
+                return b""
+            self.changed.clear()
+            async with asyncio.timeout(SILENCE_MAX):
+                await self.changed.wait()
+
+    def close(self) -> None:
+        self.pool.on_close.discard(self.close)
+        self.connection.response.body.clear()
+        self.connection.close(ConnectionError("the client is closed"))
+
+    def on_response(self, error: Exception | None) -> None:
+        self.error = error
+        response = self.connection.response
+        if response.status == 200 and len(response.body) > UNREAD_MAX:
+            self.connection.pause()
+        self.changed.set()
