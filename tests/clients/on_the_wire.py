@@ -11,7 +11,7 @@ import ssl
 import urllib.request
 from itertools import pairwise
 
-from drivers import CallFailed, expect
+from drivers import PATIENCE, CallFailed, expect
 from nodes import output_of, require, until
 from stand_ins import StandIn
 
@@ -80,6 +80,52 @@ def check_retry_after(_, driver):
             expect(driver.connect([busy.url, free.url]).call("command", None), 7)
 
 
+def check_forms_of_answers(_, driver):
+    """A proxy may use any form that HTTP allows. Each answer arrives in random pieces."""
+    chance = random.Random(1)
+    body = '{"reply":"é\U0001f600"}'.encode()
+    ok, sized = b"HTTP/1.1 200 OK\r\n", b"CONTENT-length:  %d \r\n\r\n%s" % (len(body), body)
+    chunks = b"".join(b"1;a=b\r\n%c\r\n" % byte for byte in body)
+    chunked = ok + b"Transfer-Encoding: chunked\r\n\r\n" + chunks
+    valid = [ok + sized, ok + b"Long: " + b"x" * 3000 + b"\r\n" + sized,
+             b"HTTP/1.1 103 Early Hints\r\nLink: </a>\r\n\r\n" + ok + sized,
+             chunked + b"0\r\n\r\n", chunked + b"000\r\nTrailer: a\r\n\r\n",
+             ok + b"Connection: close\r\n" + sized, b"HTTP/1.0 200 OK\r\n" + sized,
+             ok + b"Connection: close\r\n\r\n" + body]
+    invalid = [b"SSH-2.0\r\n\r\n", ok + b"Content-Length: 3\r\n" + sized, chunked + b"x\r\n",
+               ok + b"Transfer-Encoding: chunked\r\n" + sized, chunked + b"1\r\nab\r\n0\r\n\r\n",
+               ok + b"Connection: close\r\nContent-Length: 99\r\n\r\n" + body]
+
+    def script(exchange):
+        answer = (valid + invalid)[int(exchange.body)]
+        exchange.close_connection = b"close" in answer or b"1.0" in answer
+        for piece in pieces(answer, 20, chance):
+            exchange.wfile.write(piece)
+
+    with StandIn(script) as node, StandIn() as spare:
+        client = driver.connect(node.url, timeout=PATIENCE)
+        for number in chance.choices(range(len(valid)), k=100):
+            expect(client.call("command", number), "é\U0001f600")
+        for number in range(len(valid), len(valid + invalid)):
+            expect(driver.connect([node.url, spare.url]).call("command", number), 7)
+
+
+def check_surplus_answer(_, driver):
+    """No later call may take it for its own."""
+    def script(exchange):
+        answer = b'HTTP/1.1 200 OK\r\nContent-Length: 11\r\n\r\n{"reply":%s}'
+        exchange.wfile.write(answer % exchange.body + answer % b"0")
+
+    with StandIn(script) as node:
+        client = driver.connect(node.url)
+        expect([client.call("command", number) for number in (1, 2, 3)], [1, 2, 3])
+
+
+def pieces(whole, cuts, chance):
+    places = sorted({0, len(whole), *(chance.randrange(len(whole) + 1) for _ in range(cuts))})
+    return [whole[start:end] for start, end in pairwise(places)]
+
+
 def check_streams(_, driver):
     """A stream arrives in random chunks, breaks at a random byte, and has no `Cluster-Id`."""
     chance = random.Random(1)
@@ -94,8 +140,7 @@ def check_streams(_, driver):
             data = "" if number % 2 else f"data: {json.dumps(body, ensure_ascii=False)}\n"
             blocks.append(f"id: {number}\n{data}\n" + chance.choice(["", ":\n\n"]))
         whole = "".join(blocks).encode()[:chance.randrange(3000, 6000)]
-        cuts = sorted({0, len(whole), *(chance.randrange(len(whole) + 1) for _ in range(500))})
-        exchange.stream(*(whole[start:end] for start, end in pairwise(cuts)), b"")
+        exchange.stream(*pieces(whole, 500, chance), b"")
 
     with StandIn(script) as node:
         messages = driver.connect(node.url).of("chat", "tea").stream("follow")
@@ -106,6 +151,36 @@ def check_streams(_, driver):
         expect({headers["Cluster-Id"] for _, _, headers, _ in node.requests}, {None})
 
 
+def check_fast_stream(place, driver):
+    """The node sends faster than the program reads, so the connection pauses and resumes."""
+    folder, text = new_cluster_folder(place), "é" * 1000
+    body = json.dumps({"topic": "a", "slot": 1, "event": text}, ensure_ascii=False)
+
+    def script(exchange):
+        # A further connection would hide a first one that never resumes.
+        if len(node.requests) == 1:
+            exchange.stream(*[f"data: {body}\n\n".encode()] * 2000)
+        exchange.hang()
+
+    with StandIn(script, tls_of(folder / "node-1")) as node:
+        events = driver.connect(node.url, credential=str(folder / "client")).stream("watch")
+        until("all events arrive", lambda: len(events) >= 2000)
+        expect([event.get("event") for event in events], [text] * 2000)
+
+
+def new_cluster_folder(place):
+    folder = place.new_file()
+    output_of([place.counter.binary, "init", "--dir", folder, "--nodes",
+               "127.0.0.1:1,127.0.0.1:2,127.0.0.1:3"], "init")
+    return folder
+
+
+def tls_of(folder):
+    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    tls.load_cert_chain(folder / "cert.pem", folder / "key.pem")
+    return tls
+
+
 def serial_of(folder):
     line = ["openssl", "x509", "-noout", "-serial", "-in", folder / "cert.pem"]
     return output_of(line, "openssl").partition("=")[2].lower()
@@ -113,16 +188,11 @@ def serial_of(folder):
 
 def check_revoked_node(place, driver):
     """The other authority has no list, which must not matter."""
-    own, other = place.new_file(), place.new_file()
-    for folder in (own, other):
-        output_of([place.counter.binary, "init", "--dir", folder, "--nodes",
-                   "127.0.0.1:1,127.0.0.1:2,127.0.0.1:3"], "init")
+    own, other = new_cluster_folder(place), new_cluster_folder(place)
     output_of([place.counter.binary, "certs", "revoke", serial_of(own / "node-1"), "--cluster",
                own / "cluster.toml"], "certs revoke")
     for folder in (own / "node-1", own / "node-2", other / "node-1"):
-        tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-        tls.load_cert_chain(folder / "cert.pem", folder / "key.pem")
-        with StandIn(tls=tls) as node:
+        with StandIn(tls=tls_of(folder)) as node:
             client = driver.connect(node.url, credential=str(own / "client"),
                                     ca=str(other / "client/ca.pem"))
             if folder != own / "node-1":
@@ -152,5 +222,6 @@ def check_damaged_lists(driver, file):
                 require(failed.name in (*REFUSALS, "SSLError", "Error"), str(failed))
 
 
-CHECKS = [check_addresses, check_equal_bytes, check_repeats, check_retry_after, check_streams,
+CHECKS = [check_addresses, check_equal_bytes, check_repeats, check_retry_after,
+          check_forms_of_answers, check_surplus_answer, check_streams, check_fast_stream,
           check_revoked_node]

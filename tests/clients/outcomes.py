@@ -61,7 +61,9 @@ def behave(exchange, behaviour):
     elif exchange.command == "GET":
         exchange.answer(404, {"error": "there is no stream"}, [("Connection", "close")])
     elif behaviour != "dies":
-        exchange.answer(*ANSWERS[behaviour], [("Connection", "close")])
+        # On a slow machine, the timeout could cut a repeat off, whose outcome is then unknown.
+        pause = [("Retry-After", "3600")] if behaviour in ("busy", "no quorum") else []
+        exchange.answer(*ANSWERS[behaviour], [("Connection", "close"), *pause])
 
 
 def start(stack, behaviour):
@@ -97,7 +99,7 @@ def check_death_with_a_get(driver):
     def dies(exchange):
         if exchange.path == "/livez" or exchange.command == "POST":
             return exchange.answer()
-        exchange.close_connection = True
+        exchange.die()
 
     with StandIn(dies) as first, StandIn(dies) as second:
         client = driver.connect([first.url, second.url])
@@ -105,6 +107,18 @@ def check_death_with_a_get(driver):
         failed = client.of("counter", "a").error("get")
         counts = [len(node.got("GET", "/v1")) for node in (first, second)]
         require((failed.name, counts) == ("Suspected", [1, 1]), f"{driver.name}: {failed} {counts}")
+
+
+def check_no_late_repeat(driver):
+    """A repeat just before the timeout would make the outcome unknown."""
+    def script(exchange):
+        if len(node.requests) > 1:
+            return exchange.hang()
+        exchange.answer(503, {"error": "no quorum"}, [("Retry-After", "5")])
+
+    with StandIn(script) as node:
+        failed = driver.connect(node.url, timeout=5.9).error("command", None)
+        require(failed.name == "Unavailable", f"{driver.name}: {failed}")
 
 
 def check_own_key(driver):

@@ -85,6 +85,23 @@ PYTHON = {
         with Client(LOCK).lock("gevent") as lock:
             lock.check()
     """,
+    # The greenlet of the parent's loop lives on in the child, and must not read its sockets.
+    "gevent and a fork": """
+        import paxos_client.streams
+        paxos_client.streams.SILENCE_MAX = 3600
+        client = Client(COUNTER)
+        counter = client.counter("greenlets")
+        events = client.watch("greenlets", after=counter.read().slot)
+        assert counter.incr() == 1 == next(events).event
+        if not (child := os.fork()):
+            own = client.watch("greenlets", after=counter.read().slot)
+            for value in range(2, 12):
+                assert counter.incr() == value == next(own).event
+            os._exit(0)
+        # Until the child has ended, no greenlet of the parent runs.
+        os.waitid(os.P_PID, child, os.WEXITED | os.WNOWAIT)
+        assert [next(events).event for _ in range(10)] == list(range(2, 12))
+    """,
     "close during a lookup": """
         import socket
         socket.getaddrinfo = lambda *_: (looking.release(), threading.Event().wait())
@@ -160,7 +177,7 @@ NODE = {
 def check_program(place, language, name):
     answer = {"answer": ":12345678901234567890", "slot": 2**53 - 1}
     if language == "python":
-        patches = "from gevent import monkey; monkey.patch_all()" if name == "gevent" else ""
+        patches = "from gevent import monkey; monkey.patch_all()" if "gevent" in name else ""
         # Python 3.12 warns about each fork of a process with threads.
         line = [place.python, "-W", "ignore::DeprecationWarning", "-c",
                 patches + PYTHON_BEGINNING + textwrap.dedent(PYTHON[name])]
