@@ -6,7 +6,7 @@ import { connect } from "node:net";
 import process from "node:process";
 
 import { Client } from "paxos-client";
-import { Pool } from "undici";
+import { Client as Connection } from "undici";
 
 const plan = JSON.parse(process.argv[2]);
 const [host, port] = plan.address.split(":");
@@ -15,7 +15,6 @@ const COMMAND = { Incr: { name: "hits", by: 1 } };
 const headers = () => ({ "content-type": "application/json", "idempotency-key": randomUUID() });
 const client = new Client(url, { timeoutMs: 60_000 });
 const agent = new Agent({ keepAlive: true, maxFreeSockets: Infinity });
-const pool = new Pool(url);
 
 // Each returns the function with which one caller makes a call.
 const callers = {
@@ -49,9 +48,25 @@ const callers = {
         response.on("end", () => resolve(JSON.parse(text).reply));
       }).end(JSON.stringify(COMMAND));
     }),
-  undici: () => async () => {
-    const options = { method: "POST", path: "/v1/command", body: JSON.stringify(COMMAND) };
-    return (await (await pool.request({ ...options, headers: headers() })).body.json()).reply;
+  // The lowest level of this library, without its pool and its streams.
+  "undici's dispatch": (sockets) => {
+    const connection = new Connection(url, { headersTimeout: 0, bodyTimeout: 0 });
+    sockets.push(connection);
+    return () =>
+      new Promise((resolve, reject) => {
+        let text = "";
+        const body = JSON.stringify(COMMAND);
+        connection.dispatch(
+          { method: "POST", path: "/v1/command", headers: headers(), body },
+          {
+            onConnect() {},
+            onHeaders() {},
+            onData: (data) => void (text += data),
+            onComplete: () => resolve(JSON.parse(text).reply),
+            onError: reject,
+          },
+        );
+      });
   },
 };
 
@@ -99,8 +114,8 @@ async function callUntil(calls, end) {
 }
 
 // The first round only warms up the compiler.
-for (const count of plan.callers) {
-  for (let round = 0; round <= plan.rounds; round++) {
+for (let round = 0; round <= plan.rounds; round++) {
+  for (const count of plan.callers) {
     for (const [side, newCaller] of Object.entries(callers)) {
       const sockets = [];
       const calls = Array.from({ length: count }, () => newCaller(sockets));

@@ -124,8 +124,8 @@ async def with_tasks():
             count += 1
         return count
 
-    for callers in PLAN["callers"]:
-        for side, shared in list(sides.items()) * PLAN["rounds"]:
+    for callers in PLAN["callers"] * PLAN["rounds"]:
+        for side, shared in sides.items():
             # One round of these can take minutes.
             if side.startswith("httpx") and callers > 64:
                 continue
@@ -169,6 +169,16 @@ def raw_thread_call(stack):
     return call
 
 
+def blocking_call(name):
+    """Like `library_call`, for the blocking clients of pyqwest and pyreqwest."""
+    if name == "pyqwest":
+        http = importlib.import_module(name).SyncClient()
+        return lambda: http.post(COMMAND_URL, content=body(), headers=headers()).json()
+    http = importlib.import_module("pyreqwest.client").SyncClientBuilder().no_proxy().build()
+    return lambda: (http.post(COMMAND_URL).headers(headers()).body_bytes(body()).build().send()
+                    .json())
+
+
 def measure_threads(threads, calls, side):
     """Many threads take long to start and to end, so only the time between counts."""
     ready, is_over, ended = threading.Semaphore(0), threading.Event(), []
@@ -186,16 +196,21 @@ def measure_threads(threads, calls, side):
             call()
             ended.append(None)
 
+    def count_calls():
+        before = len(ended)
+        while len(ended) < before + len(calls):
+            time.sleep(PLAN["seconds"])
+        return len(ended) - before
+
     running = [threads.submit(repeat, *pair) for pair in zip(calls, gates, strict=True)]
     for _ in calls:
         ready.acquire()
     for gate in gates:
         gate.release()
+    # A pool opens most of its connections only now. The raw side has opened its own before.
+    count_calls()
     with measured(f"{len(calls)} callers", side) as counts:
-        before = len(ended)
-        while len(ended) < before + len(calls):
-            time.sleep(PLAN["seconds"])
-        counts.append(len(ended) - before)
+        counts.append(count_calls())
     is_over.set()
     for one in running:
         one.result()
@@ -212,10 +227,14 @@ def with_threads():
         "aiohttp on a thread": lambda: asyncio.run_coroutine_threadsafe(in_loop(), loop).result(),
         "urllib3": lambda: pool.request("POST", COMMAND_URL, body(), headers=headers()).json(),
     }
+    sides |= {name: blocking_call(name) for name in PLAN["libraries"] if name.startswith("py")}
 
-    for callers in PLAN["callers"]:
+    for callers in PLAN["callers"] * PLAN["rounds"]:
         with ThreadPoolExecutor(callers) as threads:
-            for side, shared in list(sides.items()) * PLAN["rounds"]:
+            for side, shared in sides.items():
+                # One round of this takes 13 ms of processor time for each call.
+                if side == "pyqwest" and callers > 64:
+                    continue
                 with ExitStack() as stack:
                     calls = [shared or raw_thread_call(stack) for _ in range(callers)]
                     measure_threads(threads, calls, side)

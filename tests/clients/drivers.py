@@ -42,14 +42,14 @@ def install_python(folder, *libraries):
     return folder / "python/bin/python"
 
 
-def install_typescript(folder):
-    """Returns a new project with the client."""
+def install_typescript(folder, *libraries):
+    """Returns a new project with the client and these libraries."""
     shutil.copytree(SOURCES / "typescript", folder / "source",
                     ignore=shutil.ignore_patterns("node_modules", "dist"))
     install = "npm install --silent --no-audit --no-fund --prefer-offline"
     shell(f"""(cd source && {install} && npm pack --silent)
               mkdir project && cd project && echo '{{"type": "module"}}' >package.json
-              {install} ../source/*.tgz
+              {install} ../source/*.tgz {" ".join(libraries)}
               cp '{HERE}/driver.mjs' .""", folder)
     return folder / "project"
 
