@@ -13,10 +13,6 @@ from rolling import NODES, await_health, await_new_framework
 
 RETRIED = "panic-retried"
 DROPPED = "panic-dropped"
-# The exit codes and texts of three errors. Before 0.3.0, every reply means that the command ran.
-DROPPED_BY_CLUSTER = (1, "has dropped it")
-REFUSED_BY_SERVICE = (1, "It had no effect")
-INVALID_KEY = (64, "an idempotency key must have")
 
 
 def survive_drops(old: Path, new: Path, folder: Path) -> None:
@@ -26,21 +22,19 @@ def survive_drops(old: Path, new: Path, folder: Path) -> None:
         cluster.run("init --nodes ADDRESS,ADDRESS,ADDRESS", first)
         cluster.start(*NODES, program=first)
         await_new_framework(cluster, new)
-        follower = Follower(cluster) if cluster.is_since("0.3.0") else None
+        follower = Follower(cluster)
 
         retry_with_correction(cluster, first, second)
         await_health(cluster, new)
-        if follower:
-            require_restores(cluster, copy_after(follower, "retry"), "retry", [new, old])
+        require_restores(cluster, copy_after(follower, "retry"), "retry", [new, old])
 
         call = cluster.spawn("call", f"incr {DROPPED} {PATIENT}")
         supervise(cluster, second, "the caller has an answer", lambda: call.poll() is not None)
         require_no_effect(cluster, call)
         require_no_effect(cluster, cluster.spawn("call", f"incr {DROPPED} {PATIENT}"))
         print(f"  the old client prints: {cluster.log('call').strip()}")
-        if follower:
-            restore_across_drop(cluster, follower, new)
-        use_old_program(cluster, new, "after", [new, old] if cluster.is_since("0.2.0") else [new])
+        restore_across_drop(cluster, follower, new)
+        use_old_program(cluster, new, "after", [new, old])
 
 
 def failing_program(app: Path, script: Path, counter: str) -> Path:
@@ -82,13 +76,7 @@ def require_no_effect(cluster: Deployment, call: subprocess.Popen[bytes]) -> Non
     """The client prints an error for which its `certainly_not_applied` is true."""
     code = call.wait(TIMEOUT)
     text = cluster.log("call")
-    if cluster.is_since("0.4.0"):
-        expected_code, phrase = DROPPED_BY_CLUSTER
-    elif cluster.is_since("0.3.0"):
-        expected_code, phrase = REFUSED_BY_SERVICE
-    else:
-        expected_code, phrase = INVALID_KEY
-    require(code == expected_code and phrase in text, f"a dropped command gets {code}: {text}")
+    require(code == 1 and "has dropped it" in text, f"a dropped command gets {code}: {text}")
     require(cluster.run(f"get {DROPPED} {PATIENT}") == "0", "the dropped command has an effect")
 
 
@@ -101,19 +89,10 @@ def copy_after(follower: Follower, counter: str) -> Path:
 
 
 def restore_across_drop(cluster: Deployment, follower: Follower, new: Path) -> None:
-    """The old follower stores the verdict, but a release before 0.4.0 cannot obey it.
-
-    Neither `counter` fails at the command, so a restore that ran it would show its effect.
-    """
+    """Neither `counter` fails at the command, so a restore that ran it would show its effect."""
     copy = copy_after(follower, "verdict")
     follower.stop()
-    restorers = [new, cluster.program] if cluster.is_since("0.4.0") else [new]
-    require_restores(cluster, copy, "verdict", restorers)
-    if not cluster.is_since("0.4.0"):
-        refusal = cluster.attempt(f"restore {copy.name} --nodes ADDRESS --dir refused")
-        stops = refusal.returncode and "cannot apply" in refusal.stderr
-        require(stops, f"the old program restores across a drop: {refusal.stderr}")
-        print(f"  the old `restore` stops at the verdict: {refusal.stderr.strip()}")
+    require_restores(cluster, copy, "verdict", [new, cluster.program])
     add_base(cluster)
     for program in (new, cluster.program):
         ranges = cluster.json(f"backup --verify {FOLDER}", program)["ranges"]

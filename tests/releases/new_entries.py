@@ -1,6 +1,5 @@
 """Adds each newer kind of log entry to an upgraded cluster, and then uses the old program on it."""
 
-import tomllib
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -19,9 +18,16 @@ from progress_file import knows_progress
 from rolling import NODES, await_health, await_new_framework, await_versions
 from rolling_chat import await_newest_service
 
-OPERATOR_COMMANDS = ("status", "members list", "leader show", "leader history", "snapshot now")
-# Release 0.2.0 has added these commands.
-LATER_COMMANDS = ("lease show", "keys show", "keys set --lifetime 719h")
+OPERATOR_COMMANDS = (
+    "status",
+    "members list",
+    "leader show",
+    "leader history",
+    "snapshot now",
+    "lease show",
+    "keys show",
+    "keys set --lifetime 719h",
+)
 
 
 def survive_new_entries(old: Path, new: Path, folder: Path) -> None:
@@ -31,20 +37,18 @@ def survive_new_entries(old: Path, new: Path, folder: Path) -> None:
         create_table(cluster)
         write_one(cluster, "before")
         old_service = await_versions(cluster, new)[0]["service"]
-        follower = Follower(cluster) if cluster.is_since("0.3.0") else None
+        follower = Follower(cluster)
         for node in NODES:
             cluster.stop(node)
             cluster.start(node, program=new)
             await_health(cluster, new)
         await_new_framework(cluster, new)
         has_service = await_newest_service(cluster, new) == old_service
-        # The `restore` of 056cc99 reads no backup of a cluster that has switched.
-        restorers = [new, old] if has_service and cluster.is_since("0.2.0") else [new]
+        restorers = [new, old] if has_service else [new]
         for number, event in enumerate(add_entries(cluster, new)):
             print(f"  after {event}", flush=True)
             use_old_program(cluster, new, f"step-{number}", restorers)
-        if follower:
-            restore_followed(cluster, follower, new, restorers)
+        restore_followed(cluster, follower, new, restorers)
 
 
 def survive_migration(first: Path, old: Path, new: Path, folder: Path) -> None:
@@ -60,18 +64,8 @@ def survive_migration(first: Path, old: Path, new: Path, folder: Path) -> None:
         await_new_framework(cluster, new)
         await_newest_service(cluster, new)
         cluster.program = old
-        replace_cluster_file(cluster)
         require(cluster.run(f"get before {PATIENT}") == "1", "the migrated command is lost")
-        use_old_program(cluster, new, "after", [new, old] if cluster.is_since("0.2.0") else [new])
-
-
-def replace_cluster_file(cluster: Deployment) -> None:
-    """Lets the program write the file, because 056cc99 does not read that of 24bdc03."""
-    present = tomllib.loads(cluster.file.read_text())
-    addresses = ",".join(node["address"] for node in present["node"])
-    cluster.run(f"init --nodes {addresses} --dir template")
-    cluster.file.write_text((cluster.folder / "template" / "cluster.toml").read_text())
-    cluster.configure(cluster=present["cluster"])
+        use_old_program(cluster, new, "after", [new, old])
 
 
 def add_entries(cluster: Deployment, new: Path) -> Iterator[str]:
@@ -106,7 +100,7 @@ def use_old_program(cluster: Deployment, new: Path, name: str, restorers: list[P
     write_one(cluster, name)
     transfer = f"leader transfer {ADMIN}"
     until("the leadership is transferred", lambda: cluster.attempt(transfer).returncode == 0)
-    for line in OPERATOR_COMMANDS + (LATER_COMMANDS if cluster.is_since("0.2.0") else ()):
+    for line in OPERATOR_COMMANDS:
         cluster.run(f"{line} {ADMIN}")
     cluster.run(f"backup {name} {ADMIN}")
     require_restores(cluster, cluster.folder / name, name, restorers)

@@ -10,7 +10,6 @@ from pathlib import Path
 from answers import ask, ask_restored, require_same
 from deployment import ADMIN, PATIENT, TIMEOUT, Deployment, free_port, require, until
 from followers import FOLDER, Follower
-from old_frames import remove_key_from_frames
 from relay import Relay
 
 NODES = (1, 2, 3)
@@ -42,11 +41,6 @@ def roll(old: Path, new: Path, folder: Path, rtt_ms: int) -> None:
                 require(running == {before["framework"]}, "the version rose too early")
 
         with long_lived_client(cluster), one_client_per_increment(cluster):
-            # A leader before 0.3.0 has no guard, and must get a forced change without its mark.
-            cluster.run(f"members move 1 {created['nodes'][0]['addr']} --force {ADMIN}", new)
-            if not cluster.is_since("0.3.0"):
-                refusal = cluster.attempt(f"backup --follow refused {ADMIN}", new).stderr
-                require("needs release 0.3.0" in refusal, f"old nodes are followed: {refusal}")
             restart_without_switch(new, 1, 2)
             require((cluster.folder / PROGRESS).exists(), "the old program would meet no new file")
             restart_without_switch(old, 1, 2)
@@ -74,6 +68,27 @@ def roll(old: Path, new: Path, folder: Path, rtt_ms: int) -> None:
             print("  both programs have the same framework version, so the way back stays open")
             with one_client_per_increment(cluster):
                 restart_without_switch(old, *NODES)
+
+
+def roll_held(older: Path, old: Path, new: Path, folder: Path) -> None:
+    """`hold_upgrade` has kept a cluster of the old release in the version of an older one."""
+    with Deployment(older, folder) as cluster:
+        cluster.run("init --nodes ADDRESS,ADDRESS,ADDRESS")
+        cluster.start(*NODES)
+        await_new_framework(cluster, older)
+        cluster.kill_all()
+        cluster.program = old
+        for node in NODES:
+            cluster.settings(node).write_text("hold_upgrade = true\n")
+        cluster.start(*NODES)
+        held = await_versions(cluster, new)[0]
+        require(held["cluster_framework"] < held["framework"], f"nothing is held: {held}")
+        with long_lived_client(cluster), one_client_per_increment(cluster):
+            for node in NODES:
+                cluster.settings(node).unlink()
+                restart(cluster, node, new, new)
+            await_new_framework(cluster, new)
+            await_increments(cluster)
 
 
 def restart(cluster: Deployment, node: int, program: Path, new: Path) -> None:
@@ -109,7 +124,7 @@ def await_increments(cluster: Deployment) -> None:
 
 
 def await_versions(cluster: Deployment, new: Path) -> list[Versions]:
-    """The versions of all running nodes. The new program also knows those of 056cc99."""
+    """The versions of all running nodes."""
     versions: list[Versions] = []
 
     def all_report() -> bool:
@@ -228,8 +243,6 @@ def require_old_node_stops_at_switch(cluster: Deployment, new: Path, old_identit
     """As after a crash between the slot of the switch and the new format number."""
     cluster.await_caught_up()
     cluster.stop(1)
-    if not cluster.is_since("0.3.0"):
-        remove_key_from_frames((cluster.folder / IDENTITY).parent)
     (cluster.folder / IDENTITY).write_bytes(old_identity)
     refusal = cluster.attempt(cluster.serve_line(1))
     # A snapshot may cover the switch already, or the version of the service may have risen first.

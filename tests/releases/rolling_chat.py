@@ -28,9 +28,7 @@ def roll_chat(old: Path, new: Path, folder: Path) -> None:
             for name in followers:
                 until(f"{name} has {said[-1]}", lambda name=name: said[-1] in received(name))
                 require(received(name) == said, f"{name} has printed: {cluster.log(name)}")
-            # Version 1 of the chat has no deletion.
-            if service_version(cluster, new) > 1:
-                cluster.run(f"delete tea {PATIENT}", new)
+            cluster.run(f"delete tea {PATIENT}", new)
 
         for node, program in [(1, new), (2, new), (1, old), (1, new), (3, new)]:
             cluster.stop(node)

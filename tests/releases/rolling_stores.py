@@ -1,4 +1,4 @@
-"""Upgrades a cluster with a database node by node. A node stays on redb while it can go back."""
+"""Upgrades a cluster with a database node by node."""
 
 from pathlib import Path
 
@@ -28,7 +28,7 @@ def roll_store(old: Path, new: Path, folder: Path) -> None:
             found = cluster.json(f"{listing(cluster)} --via {node} --read stale {PATIENT}")
             return entries_in(found["answer"]) == entries
 
-        def restart(node: int, program: Path, database: str, missed: int = 1) -> None:
+        def restart(node: int, program: Path, missed: int = 1) -> None:
             cluster.stop(node)
             put(missed)
             cluster.start(node, program=program)
@@ -37,7 +37,7 @@ def roll_store(old: Path, new: Path, folder: Path) -> None:
             files = (folder / f"node-{node}/data/database").iterdir()
             # SQLite has further files, such as data.sqlite-wal.
             found = {file.name.split("-")[0] for file in files}
-            require(found == {database}, f"node {node} has {found}")
+            require(found == {DATABASES[old.name]}, f"node {node} has {found}")
             # The nodes compare their exports.
             cluster.run(f"snapshot now {ADMIN}")
             await_health(cluster, new)
@@ -49,15 +49,12 @@ def roll_store(old: Path, new: Path, folder: Path) -> None:
         cluster.start(*NODES)
         create_table(cluster)
         put(5)
-        final = DATABASES[old.name]
-        first = final if cluster.is_since("0.3.0") else "store.redb"
-        restart(1, new, first, missed=30)
+        restart(1, new, missed=30)
         require("importing" in cluster.log("node-1"), "node 1 has imported nothing")
-        restart(1, old, first)
+        restart(1, old)
         for node in NODES:
-            restart(node, new, first)
+            restart(node, new)
         await_new_framework(cluster, new)
         await_newest_service(cluster, new)
         for node in NODES:
-            restart(node, new, final)
-        print(f"  the database is {first} before the switch, and {final} after it")
+            restart(node, new)

@@ -1,11 +1,10 @@
-"""The rules for SQL change with the switch, and what stopped release 0.3.0 stops no new node."""
+"""Statements whose rules have changed since release 0.3.0, and one that stopped its nodes."""
 
 from pathlib import Path
 
 from answers import ask, ask_restored, require_same
 from contents import statement
 from deployment import ADMIN, PATIENT, Deployment, require, until
-from followers import FOLDER, Follower, add_base, copy_folder
 from rolling import NODES, await_health, await_new_framework
 
 # Each has another result after the switch.
@@ -53,32 +52,6 @@ def fill_by_old_rules(cluster: Deployment, old: Path) -> list[str]:
     return [f"{line} --via {node} --read linearizable" for node in NODES for line in lines]
 
 
-def change_rules(old: Path, new: Path, folder: Path) -> None:
-    with Deployment(old, folder / "cluster") as cluster:
-        start_old(cluster)
-        follower = Follower(cluster)
-        for node in NODES:
-            before = [execute(cluster, sql) for sql in CHANGED]
-            # Old and new nodes compare their replies and their exports.
-            cluster.run(f"snapshot now {ADMIN}")
-            await_health(cluster, new)
-            cluster.stop(node)
-            cluster.start(node, program=new)
-        await_new_framework(cluster, new)
-        for base in ("old-base", "new-base"):
-            for sql, earlier in zip(CHANGED, before, strict=True):
-                require(execute(cluster, sql) != earlier, f"the old rules apply to {sql}")
-            execute(cluster, f"SELECT '{base}'")
-            follower.await_command(base)
-            follower.stop()
-            copy = copy_folder(cluster, folder / base)
-            require_same(ask(cluster, ROWS), ask_restored(new, copy, folder / f"of-{base}", ROWS))
-            add_base(cluster)
-            follower = Follower(cluster)
-        cluster.run(f"backup --verify {FOLDER}", new)
-        print("  what the old `backup --follow` stores after the switch replays by the new rules")
-
-
 def revive(old: Path, new: Path, folder: Path) -> None:
     with Deployment(old, folder / "cluster") as cluster:
         start_old(cluster)
@@ -89,7 +62,8 @@ def revive(old: Path, new: Path, folder: Path) -> None:
         cluster.attempt(statement("command", STOPS))
         until("a node stops", lambda: any(node.poll() for node in cluster.nodes.values()))
         cluster.kill_all()
-        cluster.start(*NODES, program=new)
+        cluster.program = new
+        cluster.start(*NODES)
         await_health(cluster, new)
         require_same(expected, ask(cluster, ROWS))
         cluster.run(f"{statement('query', 'SELECT * FROM wide')} {PATIENT}")
