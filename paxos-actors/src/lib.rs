@@ -2,14 +2,24 @@
 //! durable log and the service's state machine. [`Node`] starts and stops them together. The
 //! protocol rules are in [`paxos_core`], the network code is in [`paxos_net`].
 //!
-//! A service implements [`StateMachine`], or [`DiskStateMachine`] if its state is in a database.
-//! [`NodeBuilder::spawn_typed`] runs a node within any async program. The crate `paxos-app` makes a
-//! whole program of a service, and `paxos-testkit` tests it.
+//! | to | use |
+//! |---|---|
+//! | write a service | [`StateMachine`], [`Context`] and [`service`] |
+//! | keep its state in a database | [`DiskStateMachine`], [`OnDisk`] and [`database`] |
+//! | run a node within any async program | [`Node::builder`], [`NodeBuilder`] and [`NodeOf`] |
+//! | call a cluster | [`ClientOf`] and [`client`] |
+//! | change settings | [`config`] |
+//! | create a cluster, or change its members | [`node::bootstrap`] and [`node::ClusterAdmin`] |
+//! | work only on the leader, or choose a failure detector | [`election`] |
+//! | observe a node, or wrap its election role | [`driver`] |
+//!
+//! The crate `paxos-app` makes a whole program of a service, and `paxos-testkit` tests it. The
+//! default feature `http` adds the HTTP server of a node, and the module `http` for routes of your
+//! own.
 //!
 //! ```no_run
-//! use paxos_actors::node::bootstrap::InitOptions;
+//! use paxos_actors::node::bootstrap::{InitOptions, init};
 //! use paxos_actors::{Node, NodeId, StateMachine};
-//! use paxos_actors::node::bootstrap::init;
 //!
 //! # async fn start<S: StateMachine>() -> Result<(), Box<dyn std::error::Error>> {
 //! // Once, on one machine: create the cluster's files.
@@ -20,10 +30,6 @@
 //! println!("{}", node.failed().await);
 //! # Ok(()) }
 //! ```
-//!
-//! This crate exports all that a service needs.
-//!
-//! The default feature `http` adds the HTTP server of a node, with its page and its metrics.
 //!
 //! # Actors
 //!
@@ -50,7 +56,7 @@
 //!
 //! # Hosted roles
 //!
-//! A process does not have to host all roles ([`HostedRoles`]):
+//! A process does not have to host all roles:
 //!
 //! - A witness hosts the acceptor, the election role, the log and the gateway.
 //! - A learner hosts everything except the acceptor.
@@ -61,14 +67,15 @@
 //! if the node were down. The gateway of a witness relays reads to the leader.
 //!
 //! If a node is promoted to acceptor while its process hosts none, it stops with
-//! [`Failure::Promoted`] and has to be restarted; a node of [`NodeBuilder::spawn`] does so by
+//! [`node::Failure::Promoted`] and has to be restarted; a node of [`NodeBuilder::spawn`] does so by
 //! itself. A node that is demoted keeps its acceptor until the next restart, but no quorum counts
 //! it.
 //!
 //! # Environment
 //!
-//! Disk, clock, network and random numbers are arguments: see [`Environment`]. In virtual time, the
-//! same actors run on one thread, including the log's writes, and every run is reproducible.
+//! Disk, clock, network and random numbers are arguments: see [`driver::Environment`]. In virtual
+//! time, the same actors run on one thread, including the log's writes, and every run is
+//! reproducible.
 //!
 //! Invariant: a node never continues with some of its actors missing. If an actor stops
 //! unexpectedly or the log fails, [`Node::failed`] returns the reason. After a panic of its

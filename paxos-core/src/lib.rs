@@ -2,6 +2,21 @@
 //! implements. This crate uses no network, disk, clock, thread or source of randomness. Time, seeds
 //! and messages are arguments, and every call returns the effects that its driver must carry out.
 //!
+//! # What you need
+//!
+//! | to | use |
+//! |---|---|
+//! | write a service | [`StateMachine`] and [`Context`] |
+//! | choose how its types are stored | [`Encoding`] |
+//! | decide who may do what | [`Access`] and [`AccessContext`] |
+//! | receive its events | [`Event`], [`TopicFilter`] and [`Position`] |
+//! | wrap another service | [`forward_state_machine!`] |
+//! | detect failures in your own way | [`Detector`] and [`ElectionOptions`] |
+//! | wrap or drive a role | [`Role`], [`Input`] and [`Effect`] |
+//!
+//! `paxos-actors` exports all of these, so a service does not depend on this crate. An item that
+//! the manual does not name may change in any release.
+//!
 //! # The protocol
 //!
 //! 1. The nodes of a cluster agree on a log: each slot 1, 2, 3, ... gets exactly one chosen value,
@@ -17,7 +32,7 @@
 //! 8. A value is chosen when a phase 2 quorum has accepted it under one ballot.
 //! 9. The [`Learner`] on the leader's node counts these votes and announces chosen values. A
 //!    learner that missed some fetches them from its peers.
-//! 10. Each [`Replica`] applies the chosen values in slot order, so all replicas have equal states.
+//! 10. Each replica applies the chosen values in slot order, so all replicas have equal states.
 //!
 //! ```text
 //!   proposer of n1         acceptors n1 n2 n3           learner of n1        learners n2 n3
@@ -32,13 +47,13 @@
 //! ```
 //!
 //! Why this is safe: every phase 1 quorum intersects every phase 2 quorum (the constructors of
-//! [`Quorums`] reject any others). A new leader therefore receives every value that may have been
+//! `Quorums` reject any others). A new leader therefore receives every value that may have been
 //! chosen under a lower ballot, and proposes it again. The acceptors that promised its ballot
 //! accept nothing under lower ones, so no other value can be chosen under a lower ballot
 //! afterwards.
 //!
 //! Two more roles support the protocol. [`Election`] detects failed leaders and decides when to
-//! campaign; it affects progress, not the log. [`SnapshotSync`] fetches a snapshot from a peer
+//! campaign; it affects progress, not the log. Snapshot sync fetches a snapshot from a peer
 //! when the slots that this node misses have been trimmed.
 //!
 //! In the repository, `docs/learn/concepts.md` introduces Paxos, and `docs/learn/glossary.md`

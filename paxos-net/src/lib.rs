@@ -19,16 +19,27 @@
 //! }
 //! ```
 //!
+//! | to | use |
+//! |---|---|
+//! | run commands and queries | [`ClientOf`] and [`ClientError`] |
+//! | connect without a cluster file | [`PeerAccess`], [`PeerList`] and [`ClusterSecret`] |
+//! | change timeouts | [`ClientConfig`] |
+//! | choose the guarantee of a read | [`Read`] |
+//! | receive events | [`EventStream`], or a [`Watcher`] |
+//! | ask for the state of the cluster | [`Client`], [`NodeStatus`] and [`ClusterHealth`] |
+//!
+//! An item that the manual does not name may change in any release.
+//!
 //! # How it fits together
 //!
 //! This crate carries the messages of `paxos-core` and never interprets them. It passes received
-//! messages to a [`Service`], which must return at once. Outgoing messages enter bounded queues
+//! messages to a `Service`, which must return at once. Outgoing messages enter bounded queues
 //! that never block. There is no plaintext mode, and no retransmission beyond that of
 //! QUIC: a message to an unreachable peer is dropped and counted, since the protocol repeats
 //! everything that matters.
 //!
-//! A node has one [`Endpoint`] on one UDP port. The protocol name negotiated in TLS (ALPN)
-//! distinguishes peers from clients and selects the [`Codec`]. The certificate identifies the other
+//! A node has one endpoint on one UDP port. The protocol name negotiated in TLS (ALPN)
+//! distinguishes peers from clients and selects the codec. The certificate identifies the other
 //! end:
 //!
 //! ```text
@@ -42,43 +53,24 @@
 //! frames. In TLS 1.3 the dialing side finishes its handshake before the other side has verified
 //! its certificate.
 //!
-//! # Contents
-//!
 //! Each folder of the source uses only those below it in this table.
 //!
-//! | folder | topic | modules |
-//! |---|---|---|
-//! | `client/` | the client library | [`client`] |
-//! | `endpoint/` | a node dials its peers, and accepts peers and clients | [`endpoint`], [`link`], [`service`], [`counts`] |
-//! | `transport/` | sockets, TLS and limits | [`network`], [`dial`], [`tls`], [`https`], [`limits`] |
-//! | `wire/` | messages and framing | [`protocol`], [`codec`], [`frame`] |
-//! | `pki/` | identities and certificates | [`identity`], [`authority`], [`certs`], [`credentials`] |
+//! | folder | topic |
+//! |---|---|
+//! | `client/` | the client library |
+//! | `endpoint/` | a node dials its peers, and accepts peers and clients |
+//! | `transport/` | sockets, TLS and limits |
+//! | `wire/` | messages and framing |
+//! | `pki/` | identities and certificates |
 //!
 //! # Reproducible runs
 //!
-//! A [`Network`] provides the sockets and the randomness below QUIC. With a simulated network, a
-//! seeded [`Entropy`] and the virtual clock of a single-threaded runtime, everything except key
+//! A `Network` provides the sockets and the randomness below QUIC. With a simulated network, a
+//! seeded `Entropy` and the virtual clock of a single-threaded runtime, everything except key
 //! material is reproducible. Invariant: the order of events never depends on chance. Every
 //! `select!` is `biased`, and no unordered map is iterated. No two tasks wait for a change of the
 //! same `watch` channel of tokio, which would wake them in a random order. A packet that cannot be
 //! decrypted has no effect, whatever its bytes are.
-//!
-//! # Making a certificate
-//!
-//! ```
-//! use paxos_core::internal::ClusterId;
-//! use paxos_core::NodeId;
-//! use paxos_net::Credentials;
-//! use paxos_net::internal::Authority;
-//! use paxos_net::internal::Identity;
-//!
-//! # fn main() -> Result<(), Box<dyn std::error::Error>> {
-//! let cluster = ClusterId(0x5eed);
-//! let leaf = Authority::create(cluster)?.issue(&Identity::peer(cluster, NodeId(1)))?;
-//! assert_eq!(Credentials::of_leaf(&leaf)?.identity().name(), "peer/1");
-//! # Ok(())
-//! # }
-//! ```
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
 mod client;

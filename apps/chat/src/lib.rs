@@ -1,15 +1,12 @@
 //! A replicated chat log: rooms with numbered messages. Every reader receives each message once and
 //! in the same order. The state machine uses no network, disk or clock.
 //!
-//! | module | contents |
+//! | to | use |
 //! |---|---|
-//! | [`machine`] | the state machine: commands, queries and replies |
-//! | [`room`], [`message`], [`members`] | the parts of its state |
-//! | [`client`] | typed client functions for commands and queries |
-//! | [`cursor`] | the position of a follower in a room |
-//! | [`follower`] | follows a room on a cluster and continues at another node if one fails |
-//! | [`comparison`] | compares a room on several nodes |
-//! | [`load`] | writers and followers for the demo, and the check of its results |
+//! | run or wrap the service | [`ChatService`] |
+//! | post, and manage rooms | [`ChatCommand`], [`Line`] and [`ChatError`] |
+//! | read a room | [`Query`], [`Span`], [`Answer`] and [`RoomPage`] |
+//! | receive new messages | [`topic_filters`] and [`ChatEvent`] |
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
 #[doc(hidden)]

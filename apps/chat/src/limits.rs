@@ -3,7 +3,7 @@
 /// Maximum length of the name of a room, in bytes.
 pub const NAME_MAX: usize = 64;
 
-/// Maximum number of rooms. Together with [`crate::room::ROOM_BYTES_MAX`] it limits the size of the
+/// Maximum number of rooms. Together with `ROOM_BYTES_MAX` it limits the size of the
 /// state.
 pub const ROOMS_MAX: usize = 64;
 

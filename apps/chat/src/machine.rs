@@ -361,8 +361,8 @@ impl ChatService {
     /// No forgotten room has had a higher id than this, whichever version has forgotten it.
     ///
     /// Invariant: `DELETED_ROOMS_MAX - 1` rooms have a last id at least as high as that of every
-    /// forgotten room. [`ChatService::delete`] forgets only the lowest of `DELETED_ROOMS_MAX` or more, and
-    /// the last id of a room never falls. So the bound needs no state of its own.
+    /// forgotten room. [`ChatService::delete`] forgets only the lowest of `DELETED_ROOMS_MAX` or
+    /// more, and the last id of a room never falls. So the bound needs no state of its own.
     fn forgotten_id_bound(&self) -> u64 {
         if self.rooms.len() < DELETED_ROOMS_MAX {
             return 0;

@@ -31,7 +31,7 @@ pub struct ChatMessage {
     pub text: String,
     /// The hash of this message and all earlier messages of the room.
     ///
-    /// Invariant: it is [`chained`] from the hash of the previous message. Two nodes with equal
+    /// Invariant: it is `chained` from the hash of the previous message. Two nodes with equal
     /// hashes therefore have equal messages up to here, and a difference shows in all later hashes.
     pub chain: u64,
 }

@@ -1,4 +1,4 @@
-//! A whole program for a replicated service. [`main`] gives it all operator HTTP and a
+//! A whole program for a replicated service. [`main`] gives it all operator commands, HTTP and a
 //! local cluster for development; [`Program`] adds options and subcommands.
 //!
 //! ```no_run
@@ -21,28 +21,22 @@
 //! `MyService` is your [`StateMachine`](paxos_core::StateMachine). `cargo run -- dev` then starts
 //! three nodes, and `cargo run -- --help` lists the other commands.
 //!
-//! # Contents
-//!
-//! The modules have the parts of such programs: options, output formats, exit codes, and the
-//! commands that operate a cluster. Those that only demos and load tests need are hidden.
+//! | to | use |
+//! |---|---|
+//! | get the whole program | [`main`] |
+//! | add routes, tasks or subcommands | [`program()`] and [`Program`] |
+//! | call the cluster from a subcommand | [`options`] |
+//! | print its result as text or JSON | [`output`] |
+//! | end with an exit code | [`exit`] |
 //!
 //! Each folder of the source uses only those above it in this table.
 //!
-//! | folder | module | contents |
-//! |---|---|---|
-//! | `cli/` | [`app`] | entry point: command line in, exit code out |
-//! | | [`options`], [`policy`] | options that select a cluster, a certificate, a read guarantee and a policy |
-//! | | [`output`], [`timestamp`] | results on stdout |
-//! | | [`logging`], [`stderr`], [`outage`] | logs and messages on stderr |
-//! | | [`escape`] | text that cannot control a terminal |
-//! | | [`exit`] | exit codes, and the mapping from errors to them |
-//! | | [`signals`] | shutdown by a signal or by the end of stdin |
-//! | `local_cluster/` | hidden | a cluster of child processes |
-//! | `subcommands/` | [`commands`] | the commands of every app as one group: [`init`], [`serve`], [`status`], [`doctor`], [`members`], [`certs`], [`leader`], [`lease`], [`keys`], [`snapshot`], [`backup`], [`log`], [`migrate`] |
-//! | | [`drops`] | the commands at which replicas have failed |
-//! | | [`versions`] | the text of `--version` |
-//! | | [`dash`] | a live picture of a cluster in the terminal |
-//! | `demo/` | hidden | the steps that all demos share, and a demo that its user controls |
+//! | folder | contents |
+//! |---|---|
+//! | `cli/` | options, output, logs, exit codes and signals |
+//! | `local_cluster/` | a cluster of child processes |
+//! | `subcommands/` | the commands of every program |
+//! | `demo/` | the steps that all demos share, and a demo that its user controls |
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
 mod cli;

@@ -108,7 +108,7 @@ pub enum CounterError {
     /// The name is invalid.
     #[error(transparent)]
     Name(#[from] CounterNameError),
-    /// [`COUNTERS_MAX`] counters exist already.
+    /// A million counters exist already.
     #[error("the limit of {COUNTERS_MAX} counters is reached: use an existing one, or delete one")]
     TooMany,
 }

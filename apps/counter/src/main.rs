@@ -7,7 +7,6 @@ mod routes;
 use std::process::ExitCode;
 
 use clap::Subcommand;
-use paxos_actors::http::Routes;
 use paxos_app::Program;
 
 use counter::CounterService;
@@ -60,7 +59,7 @@ fn main() -> ExitCode {
     paxos_allocator::keep_freed_memory();
     let mut program = program();
     if padded::is_enabled() {
-        program = program.serve_with(|serve| serve.run::<Padded<CounterService>>(Routes::NONE));
+        program = program.serve_with(|serve| serve.run_plain::<Padded<CounterService>>());
     }
     program.run_with(|command, output| match command {
         Command::Incr(incr) => incr.run(output),

@@ -2,15 +2,12 @@
 //! session holds locks as long as its client renews it. The service stores no user data: the
 //! protected resource is elsewhere, and must reject tokens of earlier holders.
 //!
-//! | module | contents |
+//! | to | use |
 //! |---|---|
-//! | [`machine`] | the state machine: commands, queries and their effects |
-//! | [`session_times`] | session numbers, fencing tokens, and the ttl of a session |
-//! | [`event`] | the events that watchers receive |
-//! | [`error`] | the reasons for rejecting a command |
-//! | [`locks`], [`sessions`], [`starts`] | the tables of the state machine, and their limits |
-//! | [`client_info`] | the description of a client, which is shown for the holder of a lock |
-//! | [`client`] | the client library: a guard reports when its lock is lost |
+//! | take a lock | [`LockClient`], [`AcquireOptions`] and [`AcquireError`] |
+//! | fence your writes, and learn when the lock is lost | [`Guard`], [`Token`] and [`Loss`] |
+//! | run or wrap the service | [`LockServiceV2`] |
+//! | call it without the client library | [`LockCommand`], [`Query`] and [`LockEvent`] |
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
 #[doc(hidden)]

@@ -162,7 +162,7 @@ pub struct LockView {
     pub last: Token,
     /// Whether its holders share it; `None` if it is free.
     pub mode: Option<LockMode>,
-    /// The first holders, at most [`HOLDERS_SHOWN_MAX`].
+    /// The first holders, at most 16.
     pub holders: Vec<HolderView>,
     /// Number of holders.
     pub holding: u64,

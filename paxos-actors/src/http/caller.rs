@@ -78,8 +78,8 @@ pub struct ReadParameter {
 
 impl HttpCaller {
     /// Runs a command exactly once. If the request has an `Idempotency-Key` header and is repeated
-    /// within the [lifetime of keys](paxos_core::internal::KeyLimits), also at another node, the command does
-    /// not run again, and the reply is the first one.
+    /// within the lifetime of keys, also at another node, the command does not run again, and the
+    /// reply is the first one.
     ///
     /// A handler can run several commands. After the same replies, it must run them in the same
     /// order. After an error that may be temporary, it must return, or send that command again.

@@ -30,8 +30,8 @@
 //!
 //! # Limits
 //!
-//! [`BODY_MAX`], [`BODIES_MAX`], [`BODY_TIMEOUT`], [`HEAD_TIMEOUT`], [`CONNECTIONS_MAX`] and
-//! [`STREAMS_MAX`]. Calls also have the limits of every client: a busy node answers 429.
+//! `docs/reference/http.md` has the limits of bodies, connections and streams. Calls also have the
+//! limits of every client: a busy node answers 429.
 
 mod access;
 pub(crate) mod arguments;

@@ -201,7 +201,8 @@ pub enum OpenError {
     /// Release 24bdc03 wrote the data, and no migration has finished.
     #[error(
         "{} belongs to a data directory of release 24bdc03. Stop all nodes, then convert each with \
-         `migrate --cluster FILE --node N`, or in your own program with `paxos_actors::node::Migration`",
+         `migrate --cluster FILE --node N`, or in your own program with \
+         `paxos_actors::node::Migration`",
         path.display()
     )]
     NeedsMigration {

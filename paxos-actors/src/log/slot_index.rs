@@ -126,8 +126,8 @@ impl SlotIndex {
         }
     }
 
-    /// Follows the rule of [`Recovered::chosen`](paxos_core::internal::Recovered::chosen). The two records
-    /// come from different roles, in any order.
+    /// Follows the rule of `Recovered::chosen`. The two records come from different roles, in any
+    /// order.
     fn match_up(&mut self, slot: Slot, voted: Option<Ballot>, chosen: Option<Ballot>) {
         let key = slot.0 % UNMATCHED_MAX;
         let known = self.unmatched.remove(&key).filter(|known| known.slot == slot);

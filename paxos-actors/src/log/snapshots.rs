@@ -233,8 +233,8 @@ impl Snapshots {
 
     /// Checks the bytes of a snapshot and returns the first slot that it does not cover and the
     /// state. A state of release 24bdc03 comes in a
-    /// [`VersionEnvelope`](paxos_core::internal::VersionEnvelope), and [`init_from`](crate::node::bootstrap::init_from)
-    /// converts it. [`SnapshotContent::read`] needs less memory for the export of a database.
+    /// `VersionEnvelope`, and `init_from` converts it. [`SnapshotContent::read`] needs less memory
+    /// for the export of a database.
     ///
     /// # Errors
     /// What is wrong with the bytes.

@@ -347,7 +347,8 @@ impl Log {
         &self.directory.ancestry
     }
 
-    /// Stores the runs of this node. With a full disk, the next change of the directory stores them.
+    /// Stores the runs of this node. With a full disk, the next change of the directory stores
+    /// them.
     pub(crate) fn store_runs(&mut self, runs: RunAncestry) -> Result<(), LogError> {
         self.directory.ancestry.runs = runs;
         match self.change_directory(self.directory.clone()) {

@@ -441,10 +441,8 @@ fn write(path: PathBuf, text: &str) -> Result<(), InitError> {
     File::create(&path).and_then(fill).map_err(|source| InitError::Write { path, source })
 }
 
-/// Creates the folder of a node that joins a running cluster.
-///
-/// The certificate contains the host of `address`, also if the node is
-/// not in the first membership.
+/// Creates the folder of a node that joins a running cluster. Its certificate contains the host of
+/// `address`, also if the node is not in the first membership.
 ///
 /// # Errors
 /// See [`InitError`]. An existing folder is never changed.

@@ -159,8 +159,7 @@ impl<S: StateMachine> NodeBuilder<S> {
     /// Replaces [`authenticate`](Self::authenticate) by a function that may wait, and query the
     /// service under the identity `app`. So tokens can be part of the replicated state.
     ///
-    /// After an error or [`LOGIN_TIMEOUT`](crate::http::LOGIN_TIMEOUT), the request gets status
-    /// 503, and the node logs the reason.
+    /// After an error or 10 s, the request gets status 503, and the node logs the reason.
     #[cfg(feature = "http")]
     pub fn authenticate_with(
         self,

@@ -1,4 +1,4 @@
-//! What a program calls: [`bootstrap`] creates the files of a cluster, [`Node`] runs a node, and
+//! What a program calls: [`bootstrap`] creates the files of a cluster, `Node` runs a node, and
 //! [`NodeHandle`] controls one that runs in the background.
 
 mod address_wait;

@@ -44,8 +44,7 @@ impl<S: StateMachine> NodeOf<S> {
 
     /// Runs a clone of `task` each time that this node becomes the leader, and cancels it when that
     /// leadership ends. It gets the client of the node and the
-    /// [fencing number](crate::election::Leadership::fencing_number). An async closure can borrow any value,
-    /// and own those that are `Clone`.
+    /// fencing number. An async closure can borrow any value, and own those that are `Clone`.
     ///
     /// Await or spawn the result. It completes when the node has stopped.
     ///

@@ -1,4 +1,4 @@
-//! How other parts of a node reach its [`Upkeep`](paxos_core::internal::Upkeep), and what they know of it.
+//! How other parts of a node reach its `Upkeep`, and what they know of it.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -18,7 +18,7 @@ pub struct DurationError(String);
 /// Parses a duration. A day has 24 hours.
 ///
 /// # Errors
-/// [`DurationError`] if the text is not a duration or is negative, or if a comma in it could
+/// `DurationError` if the text is not a duration or is negative, or if a comma in it could
 /// separate thousands.
 pub fn parse_duration(text: &str) -> Result<Duration, DurationError> {
     let days = |span: Span| span.to_duration(SpanRelativeTo::days_are_24_hours());

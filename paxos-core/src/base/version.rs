@@ -19,8 +19,8 @@ impl FrameworkVersion {
     pub const V1: Self = Self(1);
     /// Release 0.2.0. It adds [`VersionEnvelope`].
     pub const V2: Self = Self(2);
-    /// Release 0.3.0. It adds the [`Lineage`](crate::protocol::lineage::Lineage) of the log, and refuses unknown
-    /// idempotency keys in a batch that others have overtaken.
+    /// Release 0.3.0. It adds the `Lineage` of the log, and refuses unknown idempotency keys in a
+    /// batch that others have overtaken.
     pub const V3: Self = Self(3);
     /// Release 0.4.0. Nodes send each other their memberships and the condition of their links.
     /// The store on SQLite has further rules for commands. The cluster drops a command at which

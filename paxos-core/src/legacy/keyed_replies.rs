@@ -1,7 +1,7 @@
 //! The replicated replies to commands with an idempotency key, which make these commands run once.
 //!
 //! This is the table of [`FrameworkVersion::V1`](crate::FrameworkVersion::V1). After the switch it
-//! gets no new keys: they are stored compactly, within [`KeyLimits`](crate::protocol::key_limits::KeyLimits).
+//! gets no new keys: they are stored compactly, within `KeyLimits`.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;

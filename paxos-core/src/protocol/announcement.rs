@@ -18,7 +18,7 @@ pub struct Announcement {
     pub types: Option<ServiceTypes>,
 }
 
-/// The types of a service in one program: see [`Replica::types`](crate::service::replica::Replica::types).
+/// The types of a service in one program: see `Replica::types`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServiceTypes {
     pub(crate) version: u32,

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::base::ids::Slot;
 use crate::encoding::survey::ContentHash;
 
-/// The running hashes of a replica: see [`Replica::log_digest`](crate::service::replica::Replica::log_digest).
+/// The running hashes of a replica: see `Replica::log_digest`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct LogDigest {
     /// The first slot that is not applied.
@@ -25,7 +25,7 @@ impl LogDigest {
     }
 }
 
-/// The hashes of a state: see [`Replica::state_digest`](crate::service::replica::Replica::state_digest).
+/// The hashes of a state: see `Replica::state_digest`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct StateDigest {
     /// The first slot that is not applied.

@@ -68,7 +68,7 @@ pub enum Input {
     Lease(Duration),
     /// The last [`Effect::StoreLease`] is durable.
     LeaseStored,
-    /// The priority of this node, or [`crate::protocol::upkeep_message::UpkeepMessage::Priority`] of a peer.
+    /// The priority of this node, or `UpkeepMessage::Priority` of a peer.
     Priority {
         /// The node.
         node: NodeId,
@@ -87,9 +87,8 @@ pub enum Input {
     Exports(Vec<Manifest>),
     /// The election role has reported [`Effect::Beat`]. Only the proposer needs it.
     Beat,
-    /// From now on, this node [announces](crate::protocol::entry::ClusterEntry::Announce) the date in each of its
-    /// leaderships, and repeats a refused announcement. The proposer refuses commands that would
-    /// overtake one.
+    /// From now on, this node announces the date in each of its leaderships, and repeats a refused
+    /// announcement. The proposer refuses commands that would overtake one.
     AnnouncesDates,
     /// The newest membership that a peer has reported, as if it governed every slot. Only the
     /// election role of a witness needs it, because no learner informs that role.
@@ -123,7 +122,7 @@ pub enum Effect {
         /// The first slot that the snapshot does not cover. The next `Apply` has this slot.
         next: Slot,
     },
-    /// Send a chunk of a snapshot stored on this node, as [`crate::protocol::message::SnapshotMessage::Chunk`].
+    /// Send a chunk of a snapshot stored on this node, as `SnapshotMessage::Chunk`.
     ReadChunk {
         /// The receiver.
         to: NodeId,

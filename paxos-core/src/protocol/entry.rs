@@ -35,9 +35,8 @@ impl Batch {
     }
 }
 
-/// An entry of the log. It takes the place of the commands in a [`Batch`](crate::protocol::value::Batch), so the
-/// roles and the log on disk treat it like any other value. A replica that does not support it
-/// stops before its slot.
+/// An entry of the log. It takes the place of the commands in a `Batch`, so the roles and the log
+/// on disk treat it like any other value. A replica that does not support it stops before its slot.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ClusterEntry {
     /// From the next slot on, the cluster runs at least this version.

@@ -17,7 +17,7 @@ use crate::protocol::value::Proposal;
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum LocalMessage {
     /// Gateway to proposer: propose this value. The date of an
-    /// [`Announcement`](crate::protocol::announcement::Announcement) advances while it waits for a slot.
+    /// `Announcement` advances while it waits for a slot.
     Propose {
         /// The gateway's number for the request.
         ticket: u64,
@@ -80,7 +80,7 @@ pub enum LocalMessage {
     ServiceDeadline {
         /// The first slot that is not applied.
         next: Slot,
-        /// When the next timer is due, in replicated time: [`crate::service::replica::Replica::next_deadline`].
+        /// When the next timer is due, in replicated time: `Replica::next_deadline`.
         at: Option<Time>,
     },
     /// Driver to learner: a fetched snapshot is stored and synced. The learner continues after it.

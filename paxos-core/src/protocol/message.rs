@@ -66,7 +66,7 @@ pub enum ProposerMessage {
     /// The acceptor has promised no higher ballot. If the message is lost, the next `Confirm`
     /// causes another one.
     Confirmed {
-        /// The ballot of the leader, with the [life tag](crate::base::life::Life::mark) of the acceptor.
+        /// The ballot of the leader, with the life tag of the acceptor.
         ballot: Ballot,
         /// The number of the `Confirm` round.
         round: u64,

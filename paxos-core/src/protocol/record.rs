@@ -168,7 +168,8 @@ impl Recovered {
         }
     }
 
-    /// Removes all votes and chosen values from memory. The roles then need the log on disk for them.
+    /// Removes all votes and chosen values from memory. The roles then need the log on disk for
+    /// them.
     pub fn evict(&mut self) {
         self.evicted = Some(self.synced().next);
         self.accepted.clear();

@@ -257,8 +257,8 @@ impl Acceptor {
         }
     }
 
-    /// Lets an acceptor keep only its newest `bytes` of votes in memory. Its driver must perform each
-    /// [`VoteFetch`].
+    /// Lets an acceptor keep only its newest `bytes` of votes in memory. Its driver must perform
+    /// each [`VoteFetch`].
     #[doc(hidden)]
     pub fn limit_votes(&mut self, bytes: usize) {
         self.eviction.set_limit(&mut self.accepted, bytes);

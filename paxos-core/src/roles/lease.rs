@@ -43,8 +43,8 @@
 //! # Changes of the length
 //!
 //! Nodes learn a new length at different times, and witnesses not at all. So each `Confirm` names
-//! the length that it asks for ([`RoundId`](crate::protocol::round_id::RoundId)), and an acceptor grants all of it or
-//! nothing. A shorter grant never ends an earlier, longer one.
+//! the length that it asks for (`RoundId`), and an acceptor grants all of it or nothing. A shorter
+//! grant never ends an earlier, longer one.
 //!
 //! An acceptor that restarts must outwait its grants. It therefore stores a longer length before it
 //! grants it, and a shorter one only when no grant lasts longer than that any more.

@@ -62,7 +62,7 @@ pub enum Operation<B = Bytes> {
         session: SessionId,
     },
     /// Runs a command in a session of its own, which ends with it. The key makes it run once, even
-    /// if the client sends it several times within the [lifetime](crate::protocol::key_limits::KeyLimits) of keys.
+    /// if the client sends it several times within the lifetime of keys.
     RunOnce {
         /// Identifies the request of the client.
         key: IdempotencyKey,

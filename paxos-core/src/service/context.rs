@@ -166,7 +166,7 @@ impl<'a> Context<'a> {
     }
 
     /// Publishes an event to the watchers of a topic. If it cannot be encoded or exceeds the
-    /// [limits](crate::service::limits), they get the error.
+    /// limits, they get the error.
     pub fn publish<E: Serialize>(&mut self, topic: &str, event: &E) {
         let position = Position { slot: self.slot, index: self.events.len() as u32 + 1 };
         let bytes = Bytes::from(self.encoding.encode(event).unwrap_or_else(marks::failure));

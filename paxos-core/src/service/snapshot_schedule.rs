@@ -102,7 +102,7 @@ impl SnapshotSchedule {
     }
 
     /// Lets the log determine the slots of regular snapshots, so that replicas can compare them.
-    /// Call it after [`add`](Self::add), with [`Replica::log_bytes`](crate::service::replica::Replica::log_bytes).
+    /// Call it after [`add`](Self::add), with `Replica::log_bytes`.
     ///
     /// A snapshot is then due when the log passes a multiple of the interval. The interval is
     /// `every_bytes`, doubled as often as it fits into the newest snapshot. So nodes with different
@@ -208,8 +208,8 @@ impl SnapshotSchedule {
         }
     }
 
-    /// Removes old values that the log on disk has. [`SnapshotSchedule::due`] then returns values with
-    /// gaps, but always the first and the last one. Call it after each slot.
+    /// Removes old values that the log on disk has. [`SnapshotSchedule::due`] then returns values
+    /// with gaps, but always the first and the last one. Call it after each slot.
     pub fn evict(&mut self, memory_bytes: usize, logged: impl FnOnce() -> LoggedSlots) {
         let SnapshotSchedule { values, regular, new_memory, .. } = self;
         if !LoggedSlots::is_eviction_due(*new_memory, memory_bytes) {

@@ -14,7 +14,7 @@ use crate::service::state_machine::StateMachine;
 /// Encodes a command or query of `S`. A compact service ignores `encoding`.
 ///
 /// # Errors
-/// If the encoding does not support the value, or if it exceeds [`DEPTH_MAX`].
+/// If the encoding does not support the value, or if it exceeds `DEPTH_MAX`.
 pub fn encode_request<S: StateMachine, T: Serialize>(
     request: &T,
     encoding: Encoding,

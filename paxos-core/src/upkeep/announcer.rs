@@ -103,7 +103,7 @@ impl Announcer {
         }
     }
 
-    /// A peer has sent [`UpkeepMessage::Date`](crate::protocol::upkeep_message::UpkeepMessage::Date).
+    /// A peer has sent `UpkeepMessage::Date`.
     pub fn on_date(&mut self, now: Time, peer: NodeId, date: Duration) {
         self.peers.insert(peer, Reading { date, at: now });
         self.doubted.remove(&peer);

@@ -68,7 +68,7 @@ pub struct DivergenceCheck {
 }
 
 impl DivergenceCheck {
-    /// The check of one run of a node. `family` is [`Replica::family`](crate::service::replica::Replica::family).
+    /// The check of one run of a node. `family` is `Replica::family`.
     pub fn new(me: NodeId, incarnation: u64, family: u64) -> Self {
         let own = Digests { incarnation, family, log: VecDeque::new(), states: VecDeque::new() };
         DivergenceCheck { me, own, history: VecDeque::new(), found: BTreeMap::new() }

@@ -59,8 +59,8 @@ impl LeaseTuner {
     }
 
     /// The change to propose, if one is due. The driver calls this with each measurement. `quorum`
-    /// is [`Measurements::to_quorum`](crate::cluster::measurements::Measurements::to_quorum) while the node leads a
-    /// cluster of [`FrameworkVersion::V2`](crate::FrameworkVersion::V2), and otherwise `None`.
+    /// is `Measurements::to_quorum` while the node leads a cluster of
+    /// [`FrameworkVersion::V2`](crate::FrameworkVersion::V2), and otherwise `None`.
     pub fn propose(
         &mut self,
         now: Time,

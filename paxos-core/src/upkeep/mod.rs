@@ -108,8 +108,8 @@ impl UpkeepOptions {
     }
 }
 
-/// The pure state machine for the [duties](self) of one node. Like a [`Role`](crate::Role), it
-/// takes inputs, returns effects and has one deadline. [`routing`] connects it to the node.
+/// The pure state machine for the duties of one node. Like a [`Role`](crate::Role), it
+/// takes inputs, returns effects and has one deadline. `routing` connects it to the node.
 #[derive(Clone, Debug)]
 pub struct Upkeep {
     options: UpkeepOptions,

@@ -21,7 +21,7 @@ pub struct ReplicaSummary {
     pub framework: FrameworkVersion,
     /// See [`Replica::lease`].
     pub lease: LeaseSetting,
-    /// See [`Replica::accepted_encodings`].
+    /// See `Replica::accepted_encodings`.
     pub encodings: AcceptedEncodings,
     /// See [`Replica::date`].
     pub date: Option<Duration>,

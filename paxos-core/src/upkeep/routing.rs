@@ -121,8 +121,8 @@ impl UpkeepInput {
     /// The input for a message of a peer.
     ///
     /// # Errors
-    /// A report for the [`ForkCheck`](crate::ancestry::fork_check::ForkCheck). It must arrive there before the roles get
-    /// the next message of that peer.
+    /// A report for the `ForkCheck`. It must arrive there before the roles get the next message of
+    /// that peer.
     pub fn of_message(from: NodeId, message: UpkeepMessage) -> Result<Self, HistoryReport> {
         match message {
             UpkeepMessage::History(report) => Err(report),

@@ -12,7 +12,7 @@ use super::error::ClientError;
 use super::watcher::{Watched, Watcher};
 
 /// The events of some topics, once and in order. Created by
-/// [`ClientOf::watch`](super::ClientOf::watch).
+/// [`ClientOf::watch`](crate::ClientOf::watch).
 ///
 /// It changes to another node if its node fails, and keeps trying while no node answers. It holds
 /// at most one page of events. It never ends without an error.

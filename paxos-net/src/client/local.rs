@@ -48,7 +48,7 @@ impl Client {
     /// sessions of its own, and is closed together with this client.
     ///
     /// **A client over the network keeps the identity of its certificate.**
-    /// [`ClientOf::with_identity`](super::ClientOf::with_identity) returns an error instead.
+    /// [`ClientOf::with_identity`](crate::ClientOf::with_identity) returns an error instead.
     pub fn with_identity(&self, identity: &str) -> Client {
         match &self.inner.nodes.dialer().local {
             Some(local) => {

@@ -157,7 +157,7 @@ impl ClientConfig {
 
 /// A client of a cluster. Clones share connections and sessions.
 ///
-/// Its commands and queries are bytes. [`ClientOf`] has the types of a service.
+/// Its commands and queries are bytes. [`ClientOf`](crate::ClientOf) has the types of a service.
 #[derive(Clone)]
 pub struct Client {
     inner: Arc<Inner>,

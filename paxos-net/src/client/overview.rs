@@ -11,7 +11,7 @@ use crate::wire::drops::DroppedCommands;
 use crate::wire::finding::HealthFinding;
 use crate::wire::protocol::status::{CommandRate, NetworkDetails, NodeStatus};
 
-/// An [`Observation`], and what a person wants to know first.
+/// An `Observation`, and what a person wants to know first.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct Overview {

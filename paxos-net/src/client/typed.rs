@@ -100,7 +100,7 @@ impl Client {
     }
 }
 
-/// Like [`Client::execute_or_replay_as`], for a caller that accounts for earlier attempts itself.
+/// Like `Client::execute_or_replay_as`, for a caller that accounts for earlier attempts itself.
 ///
 /// # Errors
 /// They describe only this call.

@@ -19,6 +19,6 @@ pub struct Leaf {
     pub certificate: String,
     /// The private key.
     pub key: String,
-    /// The contents of [`AUTHORITY_FILE`].
+    /// The contents of `AUTHORITY_FILE`.
     pub authority: String,
 }

@@ -15,7 +15,7 @@ use crate::ready_counters::changed;
 /// A timer deletes this counter at once, and then fails as the counter `abort-timer` does.
 const TIMER: &str = "timer";
 
-/// Counters in memory. They have the encoding of [`Counters`], so `counter` reads their backups.
+/// Counters in memory. They have the encoding of `Counters`, so `counter` reads their backups.
 #[derive(Default, Serialize, Deserialize)]
 pub struct MemoryCounters {
     values: BTreeMap<String, u64>,

@@ -8,6 +8,7 @@ mod faults;
 mod layers;
 mod links;
 mod markdown;
+mod public_api;
 mod reference;
 mod repository;
 mod runbooks;

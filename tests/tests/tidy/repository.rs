@@ -46,6 +46,13 @@ pub fn rust_files(folder: &Path) -> Vec<PathBuf> {
     files(folder).into_iter().filter(|path| is_rust(path)).collect()
 }
 
+/// The Rust files of the crates that users build.
+pub fn product_files() -> Vec<PathBuf> {
+    let folders =
+        ["paxos-core", "paxos-net", "paxos-actors", "apps", "tests/testkit", "tests/machines"];
+    folders.iter().flat_map(|folder| rust_files(&root().join(folder))).collect()
+}
+
 /// A line without its comment.
 pub fn code(line: &str) -> &str {
     if line.trim_start().starts_with("//") { "" } else { line.split(" // ").next().unwrap_or(line) }

@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::PathBuf;
 
-use crate::repository::{assert_none, code, files, names, root, rust_files, violations};
+use crate::repository::{
+    assert_none, code, files, names, product_files, root, rust_files, violations,
+};
 
 const COLUMNS_MAX: usize = 100;
 
@@ -12,7 +14,7 @@ const COLUMNS_MAX: usize = 100;
 const SERVICE_TYPES: [&str; 5] = ["Command", "Query", "Reply", "Answer", "Event"];
 
 /// The public type that a line declares, if any. `pub(crate)` types count too.
-fn declared_type(line: &str) -> Option<&str> {
+pub fn declared_type(line: &str) -> Option<&str> {
     let rest = line.trim_start().strip_prefix("pub")?;
     let rest = rest.strip_prefix("(crate)").or(rest.strip_prefix("(super)")).unwrap_or(rest);
     let (kind, rest) = rest.trim_start().split_once(' ')?;
@@ -198,13 +200,6 @@ fn no_file_contains_a_local_path() {
         })
     });
     assert_none("local paths", &found);
-}
-
-/// The Rust files of the crates that users build.
-fn product_files() -> Vec<PathBuf> {
-    let folders =
-        ["paxos-core", "paxos-net", "paxos-actors", "apps", "tests/testkit", "tests/machines"];
-    folders.iter().flat_map(|folder| rust_files(&root().join(folder))).collect()
 }
 
 /// Actors reach shared state through the router, so a new field needs a row with its writer.

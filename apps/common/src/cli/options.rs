@@ -572,7 +572,7 @@ pub fn print_source(output: &Output, source: ReadSource) {
 }
 
 /// Prints the result of a read with its source: in JSON output as part of the same object, and
-/// otherwise as [`print_source`] does. An empty text is not printed.
+/// otherwise as `print_source` does. An empty text is not printed.
 ///
 /// # Errors
 /// I/O errors of stdout.

@@ -68,7 +68,7 @@ impl Output {
     }
 
     /// Writes one result to stdout: `text`, or `body` as a JSON object with `"v":1`. Both get
-    /// [escapes](crate::cli::escape) for control characters; [`write_line`] adds none.
+    /// escapes for control characters.
     ///
     /// # Errors
     /// If stdout cannot be written, for example because the pipe is closed.

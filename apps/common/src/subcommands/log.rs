@@ -63,29 +63,17 @@ struct Dump {
 }
 
 impl LogCommand {
-    /// Runs the subcommand. It never writes to the node's folder.
-    ///
-    /// # Errors
-    /// See [`paxos_actors::config::StartError`], for example if the node is running or the log is damaged.
-    pub fn run(&self, output: &Output) -> anyhow::Result<Exit> {
-        self.run_with(output, |_| Vec::new())
-    }
-
-    /// Like [`LogCommand::run`], but `dump` also prints the commands of the service `S`.
-    ///
-    /// # Errors
-    /// As for [`LogCommand::run`].
-    pub fn run_as<S: StateMachine>(&self, output: &Output) -> anyhow::Result<Exit> {
+    /// Runs the subcommand. It never writes to the node's folder. `dump` also prints the commands
+    /// of the service `S`.
+    pub(crate) fn run<S: StateMachine>(&self, output: &Output) -> anyhow::Result<Exit> {
         let is_own = match &self.action {
             Action::Dump(dump) => {
                 dump.node.config()?.cluster.with_default_service(S::NAME).service == S::NAME
             }
             Action::Verify(_) => false,
         };
-        if is_own { self.run_with(output, LoggedCommand::all_in::<S>) } else { self.run(output) }
-    }
-
-    fn run_with(&self, output: &Output, decode: CommandDecoder) -> anyhow::Result<Exit> {
+        let decode: CommandDecoder =
+            if is_own { LoggedCommand::all_in::<S> } else { |_| Vec::new() };
         match &self.action {
             Action::Verify(node) => verify(&mut inspect(node)?, output)?,
             Action::Dump(dump) => dump.run(output, decode)?,

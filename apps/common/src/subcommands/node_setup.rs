@@ -32,8 +32,8 @@ pub(crate) struct NodeSetup<S> {
 pub(crate) struct NodeTasks(pub(crate) Vec<Box<dyn Fn(NodeHandle) -> Task>>);
 
 impl<S: StateMachine> NodeSetup<S> {
-    pub(crate) fn with_routes(routes: Routes) -> Self {
-        NodeSetup { routes: vec![routes], options: Vec::new(), tasks: NodeTasks::default() }
+    pub(crate) fn new() -> Self {
+        NodeSetup { routes: Vec::new(), options: Vec::new(), tasks: NodeTasks::default() }
     }
 
     /// Gives a node the routes of the program, and its options.

@@ -87,28 +87,17 @@ struct ListedLine<'a> {
 }
 
 impl SnapshotCommand {
-    /// Runs the subcommand.
-    ///
-    /// # Errors
-    /// See [`paxos_net::ClientError`]. Also if a snapshot is damaged or a folder cannot be read.
-    pub fn run(&self, output: &Output) -> anyhow::Result<Exit> {
+    /// Runs the subcommand. `verify` also has the service `S` decode the snapshots.
+    pub(crate) fn run<S: StateMachine>(&self, output: &Output) -> anyhow::Result<Exit> {
         match &self.action {
             Action::Now { node, common } => save_now(*node, common, output),
             Action::List(node) => list(node, output, false),
-            Action::Verify(node) => list(node, output, true),
+            Action::Verify(node) => {
+                let exit = list(node, output, true)?;
+                decode_all::<S>(node)?;
+                Ok(exit)
+            }
         }
-    }
-
-    /// Like [`SnapshotCommand::run`], but `verify` also has the service `S` decode the snapshots.
-    ///
-    /// # Errors
-    /// As for [`SnapshotCommand::run`]. Also if the service cannot decode a snapshot.
-    pub fn run_as<S: StateMachine>(&self, output: &Output) -> anyhow::Result<Exit> {
-        let exit = self.run(output)?;
-        if let Action::Verify(node) = &self.action {
-            decode_all::<S>(node)?;
-        }
-        Ok(exit)
     }
 }
 

@@ -95,7 +95,9 @@ proptest! {
         let mut counters = Local::<CounterService>::new();
         for command in commands {
             if let Ok(value) = counters.execute(command.clone()) {
-                let (CounterCommand::Incr { name, .. } | CounterCommand::Set { name, .. } | CounterCommand::Delete { name, .. }) = command;
+                let (CounterCommand::Incr { name, .. }
+                    | CounterCommand::Set { name, .. }
+                    | CounterCommand::Delete { name, .. }) = command;
                 prop_assert_eq!(counters.state().value(&name), value);
             }
         }

@@ -34,7 +34,7 @@ pub struct Arrival {
     pub left: Time,
     /// When it arrived.
     pub arrived: Time,
-    /// The [timeout](paxos_core::internal::LinkMeasurement::timeout) of the link; zero without round trips.
+    /// The timeout of the link; zero without round trips.
     pub timeout: Duration,
 }
 

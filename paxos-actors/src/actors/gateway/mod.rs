@@ -140,7 +140,8 @@ impl GatewayActor {
         self
     }
 
-    /// During an upgrade, the gateway refuses the commands that the earlier program of the service lacks.
+    /// During an upgrade, the gateway refuses the commands that the earlier program of the service
+    /// lacks.
     pub(crate) fn with_known_commands(mut self, commands: KnownCommands) -> Self {
         self.request_table.set_known_commands(commands);
         self

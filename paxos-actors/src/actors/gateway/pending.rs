@@ -84,7 +84,9 @@ impl Pending {
     /// If a node asks for its own rejoin, the request gets the identity that marks one in the log.
     pub(super) fn recognise_rejoin(&mut self) {
         if let Some(node) = self.identity.strip_prefix("peer/").and_then(|id| id.parse().ok())
-            && matches!(&self.call, Call::Reconfigure(request) if request.is_rejoin && !request.is_forced)
+            && let Call::Reconfigure(request) = &self.call
+            && request.is_rejoin
+            && !request.is_forced
         {
             self.identity = Reconfigure::by_rejoin_of(NodeId(node)).into();
         }

@@ -34,8 +34,8 @@ pub struct PeerConfig {
     /// Up to 100 further names by which HTTPS clients call this node. Variable: `PAXOS_NAMES`.
     pub names: Vec<HostName>,
     /// Settings in TOML: the tables of a cluster file, the keys of
-    /// [`NodeSettings`](crate::config::NodeSettings), and for a founding `lease`, `phase1` and `phase2`.
-    /// Variable: `PAXOS_SETTINGS`.
+    /// `NodeSettings`, and for a founding `lease`, `phase1` and `phase2`. Variable:
+    /// `PAXOS_SETTINGS`.
     pub settings: String,
     /// The defaults of the service. `settings` take precedence.
     pub preset: Preset,

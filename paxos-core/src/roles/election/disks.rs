@@ -5,7 +5,7 @@
 //! unusual for its disk, or if a peer syncs much faster. A leader also needs evidence that its
 //! successor has a better disk.
 //!
-//! The evidence is [`Heartbeat::synced`], which nodes of every release send.
+//! The evidence is [`Heartbeat::synced`].
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -41,7 +41,7 @@ pub enum ElectionPolicy {
     /// `heartbeat-ranked`: the detector of `Heartbeat`, with campaigns in the order of rank.
     #[serde(alias = "heartbeat-ranked")]
     Fixed,
-    /// A program outside the node decides: [`External`](super::detector::external::External).
+    /// A program outside the node decides.
     External,
 }
 

@@ -23,8 +23,8 @@ use crate::protocol::routing::{Envelope, Message};
 use crate::protocol::value::Value;
 use crate::roles::learner::arrivals::ValueArrivals;
 
-/// Limits and timeouts of a learner. On slow links, [`Measurements`](crate::cluster::measurements::Measurements) raise the
-/// timeouts and `fill_values`.
+/// Limits and timeouts of a learner. On slow links, `Measurements` raise the timeouts and
+/// `fill_values`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct LearnerOptions {
     /// Whether an acceptor on the same node stores the values too. If so, the record of a chosen
@@ -239,7 +239,8 @@ impl Learner {
         MembershipStatus { configurations, settled }
     }
 
-    /// Lets a learner that was recovered without values pass its next slot. The value stays on disk.
+    /// Lets a learner that was recovered without values pass its next slot. The value stays on
+    /// disk.
     #[doc(hidden)]
     pub fn pass_logged(&mut self, value: &Value) {
         if let Some(changed) = after_value(&self.configurations, self.next, value) {

@@ -31,8 +31,8 @@ use crate::roles::proposer::leader_state::{InFlight, LeaderState};
 use crate::roles::proposer::timers::ProposerTimers;
 use crate::roles::proposer::waiting::WaitingProposal;
 
-/// Limits and timeouts of a proposer. On slow links, [`Measurements`](crate::cluster::measurements::Measurements) raise
-/// `retransmit` and `quorum_timeout`.
+/// Limits and timeouts of a proposer. On slow links, `Measurements` raise `retransmit` and
+/// `quorum_timeout`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct ProposerOptions {
     /// How long the proposer waits for answers before it sends `Prepare` or `Accept` again. For an
@@ -83,12 +83,12 @@ impl Default for ProposerOptions {
 ///
 /// Invariant: for one slot and one ballot, it proposes only one value.
 ///
-/// Invariant: its promises and its lease come from the [lives](crate::base::life::Life) that are members in
-/// slot `next`. It proposes nothing for a slot in which other lives are members.
+/// Invariant: its promises and its lease come from the lives that are members in slot `next`. It
+/// proposes nothing for a slot in which other lives are members.
 ///
 /// Invariant: after [`Input::AnnouncesDates`], new commands get a slot only after an
-/// [announcement](crate::protocol::entry::ClusterEntry::Announce) under the same ballot. If the proposer refuses
-/// an announcement, commands need another one.
+/// announcement under the same ballot. If the proposer refuses an announcement, commands need
+/// another one.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Proposer {
     me: NodeId,

@@ -11,7 +11,7 @@ use crate::service::rejection::Rejection;
 use crate::service::state_machine::{RestoreError, StateMachine};
 use crate::service::values::decode_request;
 
-/// The encodings in which a leader may propose commands: see [`Replica::accepted_encodings`].
+/// The encodings in which a leader may propose commands: see `Replica::accepted_encodings`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AcceptedEncodings {
     /// False if this program would misread the commands of a compact client.
@@ -103,8 +103,8 @@ impl<S: StateMachine> Replica<S> {
         if version >= self.self_describing_from() { S::ENCODING } else { Encoding::Compact }
     }
 
-    /// Whether a replica writes content that an earlier program has not written for the same state and
-    /// version. That program could not read it. `earlier` is its snapshot.
+    /// Whether a replica writes content that an earlier program has not written for the same state
+    /// and version. That program could not read it. `earlier` is its snapshot.
     pub fn adds_to_snapshot(&self, earlier: &[u8]) -> bool {
         Snapshot::decode(earlier).is_ok_and(|earlier| {
             self_describing::has_more_content(&self.encoded_machine(), earlier.machine)

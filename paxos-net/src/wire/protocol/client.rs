@@ -316,7 +316,7 @@ pub enum Response {
     Members(Box<MembersReport>),
     /// The latest leader changes that the node saw, oldest first.
     Changes(Vec<ChangeRecord>),
-    /// Sent without a request, with the id [`NOTIFICATION_ID`], when the addresses of the nodes
+    /// Sent without a request, with the id `NOTIFICATION_ID`, when the addresses of the nodes
     /// change.
     AddressesChanged {
         /// The first slot governed by the membership with these addresses. Clients ignore the
@@ -388,7 +388,7 @@ pub enum Refused {
     /// Only an admin may make this request.
     #[error("{identity} is not an admin, and this request needs an admin's certificate")]
     NotAllowed {
-        /// The identity in the client's certificate, as [`crate::pki::identity::IdentityRole`] prints it.
+        /// The identity in the client's certificate, as `IdentityRole` prints it.
         identity: String,
     },
     /// Only the leader accepts the request. Nodes do not relay the requests of admins, because a

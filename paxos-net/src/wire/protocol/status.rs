@@ -50,7 +50,7 @@ pub struct ReceivedHeartbeat {
     pub received: Time,
     /// The shortest recent round trip to the sender.
     pub distance: Duration,
-    /// The [timeout](paxos_core::internal::LinkMeasurement::timeout) of the link to the sender.
+    /// The timeout of the link to the sender.
     pub timeout: Duration,
 }
 

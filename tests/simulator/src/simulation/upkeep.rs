@@ -1,4 +1,4 @@
-//! Drives the [`Upkeep`](paxos_core::internal::Upkeep) of each node: readings, inputs, effects and one timer.
+//! Drives the `Upkeep` of each node: readings, inputs, effects and one timer.
 //!
 //! A node with version 1 of the framework has one too, but without extended messages, measured
 //! timers or a priority.

@@ -45,8 +45,6 @@ use crate::cli::output::Output;
 use crate::cli::progress::Progress;
 use crate::subcommands::snapshot::decode_state;
 
-#[doc(hidden)]
-
 type DecodeState = fn(&[u8]) -> Result<(), RestoreError>;
 
 /// The arguments of `backup`.
@@ -110,11 +108,10 @@ pub struct BackupCommand {
 }
 
 impl BackupCommand {
-    /// Like [`BackupCommand::run`], and checks that the service `S` decodes the copy.
-    ///
-    /// # Errors
-    /// As for [`BackupCommand::run`]. Also if the service cannot decode the copy.
-    pub fn run_as<S: StateMachine>(&self, output: &Output) -> anyhow::Result<Exit> {
+    /// Copies a snapshot that contains every command acknowledged before, or with
+    /// `--without-quorum` the newest state that can be reached. Fails if no quorum answers, if the
+    /// folder is not empty, or if the service `S` cannot decode the copy.
+    pub(crate) fn run<S: StateMachine>(&self, output: &Output) -> anyhow::Result<Exit> {
         if self.commands {
             if self.from.zip(self.until).is_some_and(|(from, until)| from.is_after(until)) {
                 return Err(Fault::usage("--from is after --until: swap them").into());
@@ -126,15 +123,8 @@ impl BackupCommand {
             };
             return listing::list_commands::<S>(&folder, self.from, self.until, output);
         }
-        self.run_with(output, decode_state::<S>, trial::load::<S>)
-    }
-
-    fn run_with(
-        &self,
-        output: &Output,
-        decode: DecodeState,
-        trial: StateTrial,
-    ) -> anyhow::Result<Exit> {
+        let decode: DecodeState = decode_state::<S>;
+        let trial: StateTrial = trial::load::<S>;
         if self.forget_stopped {
             return self.common.with_client(async |client| forget_stopped(client, output).await);
         }

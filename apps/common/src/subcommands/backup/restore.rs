@@ -93,7 +93,9 @@ enum StateOrigin {
 }
 
 impl RestoreCommand {
-    pub(crate) fn run_with<S: StateMachine>(
+    /// Founds a cluster with the state of the backup on the waiting hosts. With `--nodes`, it
+    /// creates the files of one, with the default settings of its service.
+    pub(crate) fn run<S: StateMachine>(
         &self,
         preset: Preset,
         conversion: Option<&StateConversion>,

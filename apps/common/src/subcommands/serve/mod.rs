@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use clap::Args;
 use paxos_actors::config::StartError;
-use paxos_actors::http::Routes;
 use paxos_actors::internal::{
     OwnProcess, ProcessRestart, in_own_process, node_of_host, parse_local_address,
 };
@@ -89,17 +88,17 @@ pub struct ServeCommand {
 }
 
 impl ServeCommand {
-    /// Runs a node of the service `S` until a signal stops it or it fails. `routes` adds paths to
-    /// its HTTP server.
+    /// Runs a node of the service `S`, without the routes, options and tasks of the program.
     ///
     /// # Errors
     /// The reason why the node could not start or had to stop.
-    pub fn run<S: StateMachine + Unpin>(&self, routes: Routes) -> anyhow::Result<Exit> {
-        self.run_as(Preset::default(), &NodeSetup::<S>::with_routes(routes))
+    pub fn run_plain<S: StateMachine>(&self) -> anyhow::Result<Exit> {
+        self.run(Preset::default(), &NodeSetup::<S>::new())
     }
 
-    /// `preset` has the default settings of a node with a list of peers.
-    pub(crate) fn run_as<S: StateMachine>(
+    /// Runs a node of the service `S` until a signal stops it or it fails. `preset` has the default
+    /// settings of a node with a list of peers.
+    pub(crate) fn run<S: StateMachine>(
         &self,
         preset: Preset,
         setup: &NodeSetup<S>,

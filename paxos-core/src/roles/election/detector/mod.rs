@@ -28,7 +28,7 @@ pub trait Detector {
 
     /// The level of suspicion on the detector's own scale, for status reports. A peer without any
     /// heartbeat has level 0, although [`Detector::suspects`] returns `true` for it. Exception:
-    /// [`external`] returns 1 for a peer that is reported as failed.
+    /// the external detector returns 1 for a peer that is reported as failed.
     fn suspicion(&self, peer: NodeId, now: Time) -> f64;
 
     /// When the peer becomes suspected if no further heartbeat arrives. `None`: time alone does not
