@@ -173,7 +173,7 @@ fn disk7_a_full_disk_accepts_promises_and_later_values_again() {
     assert_eq!(machine.open().unwrap().1.accepted.len() as u64, acknowledged + 1);
 }
 
-/// Runs a log through several segments, a trim, a release, restarts and the switch to format 10,
+/// Runs a log through several segments, a trim, a release, restarts and the raise to format 11,
 /// up to the first failure. Returns the acknowledged records and the attempted ones.
 fn live(machine: &Machine) -> (Recovered, Recovered) {
     let mut acknowledged = Recovered::default();
@@ -192,7 +192,7 @@ fn live(machine: &Machine) -> (Recovered, Recovered) {
             }
             group.iter().for_each(|record| acknowledged.absorb(record.clone()));
             let done = if slot % 2 == 0 { log.idle().map(|_| 0) } else { log.release() };
-            if done.is_err() || (*slot == 8 && log.raise_format(FrameworkVersion::V3).is_err()) {
+            if done.is_err() || (*slot == 8 && log.raise_format(FrameworkVersion::V4).is_err()) {
                 return (acknowledged, attempted);
             }
         }

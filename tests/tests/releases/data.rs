@@ -22,6 +22,8 @@ use crate::samples::{
     FIRST, NEWEST, is_earlier, releases, releases_since_0_2, releases_since_0_3, sample,
 };
 
+const REPLICAS: [u64; 5] = [1, 2, 5, 6, 7];
+
 #[test]
 fn a_migrated_read_replica_leads_only_if_its_settings_allow_it() {
     let mut cluster = SampleCluster::open(FIRST, "chat");
@@ -89,7 +91,6 @@ fn chat_rooms_are_kept() {
 fn databases_and_their_backups_are_kept() {
     for release in releases_since_0_2() {
         let listing = r#"query {"Range":{"from":"","to":null,"limit":1000}}"#;
-        // It restarts the nodes after the switch, so they have converted a database on redb.
         let database = assert_opens(release, "disk_kv", listing);
         let has = |name: &str| database.path("node-1/data/database").join(name).exists();
         assert!(has("keys") && !has("store.redb"));
@@ -215,22 +216,28 @@ async fn stored_error_replies_of_the_lock_service_are_kept() {
     }
 }
 
-/// Checks the contents, and that all replicas print the same `listing`, also from new snapshots.
+/// Checks the contents while a voter is down. Then all replicas must print the same `listing`, also
+/// from new snapshots.
 fn assert_opens(release: &str, app: &'static str, listing: &str) -> SampleCluster {
-    let mut cluster = SampleCluster::open(release, app);
+    let mut cluster = SampleCluster::prepare(release, app);
+    cluster.start([1, 2, 4, 5, 7]);
     // After this, stale reads return all contents too.
-    list_at_every_replica(&cluster, listing);
+    let without_voter = list_at(&cluster, &[1, 2, 5, 7], listing);
     let contents = sample(release, app).join("contents.jsonl");
     if app == "lock" {
+        // Its tokens change with the version of the service, which waits for all members.
+        cluster.start([6]);
+        assert_eq!(list_at(&cluster, &REPLICAS, listing), without_voter, "{release}");
         until("the service has risen", || has_newest_lock_service(&cluster).then_some(()));
         assert_same_values_with_new_tokens(&cluster, &contents);
     } else {
         assert_same_values(&cluster, &contents);
+        cluster.start([6]);
     }
-    let listed = list_at_every_replica(&cluster, listing);
+    let listed = list_at(&cluster, &REPLICAS, listing);
     cluster.restart_from_new_snapshots();
     assert_same_replies_and_settings(&cluster, &contents);
-    assert_eq!(list_at_every_replica(&cluster, listing), listed, "{release}");
+    assert_eq!(list_at(&cluster, &REPLICAS, listing), listed, "{release}");
     let roles = "1 voter, 2 voter, 4 witness, 5 read-replica, 6 voter, 7 read-replica";
     // The memberships of the first release list read replicas as learners.
     let listed = if release == FIRST { &roles.replace("read-replica", "learner") } else { roles };
@@ -242,13 +249,15 @@ fn assert_opens(release: &str, app: &'static str, listing: &str) -> SampleCluste
     cluster
 }
 
-fn list_at_every_replica(cluster: &SampleCluster, listing: &str) -> String {
-    let [first, others @ ..] = [1, 2, 5, 6, 7].map(|node| {
+fn list_at(cluster: &SampleCluster, nodes: &[u64], listing: &str) -> String {
+    let list = |node: &u64| {
         let line = format!("{listing} --read linearizable --via {node} --timeout 60s");
         cluster.run(&line).assert_ok().to_owned()
-    });
-    assert!(others.iter().all(|other| *other == first), "{first:?}, {others:?}");
-    first
+    };
+    let mut lists: Vec<_> = nodes.iter().map(list).collect();
+    lists.dedup();
+    assert_eq!(lists.len(), 1, "{lists:?}");
+    lists.remove(0)
 }
 
 fn roles_in(cluster: &SampleCluster, command: &str, field: &str) -> String {

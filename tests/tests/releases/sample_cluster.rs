@@ -115,10 +115,16 @@ impl SampleCluster {
     /// Kills the running nodes, and starts all nodes of the cluster file.
     pub fn restart(&mut self) {
         self.processes.clear();
-        for node in self.file().nodes.keys() {
-            self.processes.push(Process::start(self.serve_command(node.0)));
+        self.start(self.file().nodes.keys().map(|node| node.0));
+    }
+
+    /// Starts further nodes.
+    pub fn start(&mut self, nodes: impl IntoIterator<Item = u64>) {
+        let running = self.processes.len();
+        for node in nodes {
+            self.processes.push(Process::start(self.serve_command(node)));
         }
-        for process in &mut self.processes {
+        for process in &mut self.processes[running..] {
             process.wait_for_line(" ready ");
         }
     }
@@ -127,9 +133,9 @@ impl SampleCluster {
     pub fn restart_from_new_snapshots(&mut self) {
         until("all nodes use the newest version of the framework", || {
             let status: Value = serde_json::from_str(&self.run("status -o json").stdout).ok()?;
-            let format = FrameworkVersion::LATEST.data_format();
+            let latest = serde_json::json!(FrameworkVersion::LATEST);
             let mut nodes = status["nodes"].as_array().unwrap().iter();
-            nodes.all(|node| node["versions"]["data_format"] == format).then_some(())
+            nodes.all(|node| node["versions"]["cluster_framework"] == latest).then_some(())
         });
         self.run_with_retries("snapshot now --identity admin --timeout 60s").assert_ok();
         self.await_health();
