@@ -1,4 +1,4 @@
-"""The flags with which rustc finds the crate metadata that clippy has built."""
+"""The flags with which rustc finds the libraries that cargo or clippy has built."""
 
 import json
 import subprocess
@@ -11,30 +11,37 @@ ROOT = Path(__file__).resolve().parents[2]
 
 # A subset of the clippy step of .ci/run, so that cargo builds nothing after that step.
 # With --examples, the dependencies have the same features as with --all-targets.
-CLIPPY = "cargo clippy --workspace --lib --examples --message-format=json-render-diagnostics"
+CLIPPY = "cargo clippy --workspace --lib --examples MESSAGES -- -D warnings"
+BUILD = "cargo test --workspace --no-run MESSAGES"
 
 
 def output_of(command: list[str], folder: Path) -> str:
     """The standard output of a command. Exits with its error output if it fails."""
     result = subprocess.run(command, cwd=folder, capture_output=True, text=True, check=False)
     if result.returncode != 0:
-        raise SystemExit(f"{result.stderr}\n{command[0]} failed in {folder}")
+        raise SystemExit(f"{result.stdout[-4000:]}{result.stderr}\n{command[0]} failed in {folder}")
     return result.stdout
 
 
 class Workspace:
-    """The packages of a cargo workspace, and the metadata files of their libraries."""
+    """The packages of a cargo workspace, and the files of their libraries."""
 
-    def __init__(self, root: Path) -> None:
+    def __init__(self, root: Path, links: bool) -> None:
+        """Without `links`, the files have only metadata."""
+        line = BUILD if links else CLIPPY
+        line = line.replace("MESSAGES", "--message-format=json-render-diagnostics")
+        messages = map(json.loads, output_of(line.split(), root).splitlines())
+        artifacts = [one for one in messages if one["reason"] == "compiler-artifact"]
+        # Build scripts and macros may use a further copy, with fewer features or no optimisation.
+        artifacts.sort(key=lambda one: (len(one["features"]), one["profile"]["opt_level"]))
+        suffix = ".rlib" if links else ".rmeta"
         self._libraries: dict[str, Path] = {}
-        for line in output_of([*CLIPPY.split(), "--", "-D", "warnings"], root).splitlines():
-            message = json.loads(line)
-            if message["reason"] != "compiler-artifact":
-                continue
-            kinds, file = message["target"]["kind"], Path(message["filenames"][0])
-            # The copy of a library that build scripts and macros use is an .rlib file.
-            if "proc-macro" in kinds or ({"lib", "rlib"} & set(kinds) and file.suffix == ".rmeta"):
-                self._libraries[message["package_id"]] = file
+        for artifact in artifacts:
+            file = Path(artifact["filenames"][0])
+            if file.suffix == suffix and {"lib", "rlib"} & set(artifact["target"]["kind"]):
+                self._libraries[artifact["package_id"]] = file
+            elif "proc-macro" in artifact["target"]["kind"]:
+                self._libraries[artifact["package_id"]] = file
 
         command = ["cargo", "metadata", "--format-version=1", "--filter-platform=host-tuple"]
         metadata = json.loads(output_of(command, root))
