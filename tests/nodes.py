@@ -98,7 +98,7 @@ def until(description, condition, timeout=60, interval=0.01):
 
 
 def claimed_ports():
-    """Yields free ports, each once. As in `paxos_app::ports`, a socket on the first port of a block
+    """Yields free ports, each once. As in `free_addresses`, a socket on the first port of a block
     keeps other tests from that block until this process ends."""
     def bind(port, kind):
         one = socket.socket(socket.AF_INET, kind)

@@ -133,12 +133,12 @@ pub mod service {
 /// What a program needs to call a cluster with a [`ClientOf`].
 pub mod client {
     #[doc(no_inline)]
-    pub use paxos_core::{ReadLevel, TopicFilter};
+    pub use paxos_core::{KeyLimits, KeyLimitsChange, KeyUsage, ReadLevel, TopicFilter};
     #[doc(no_inline)]
     pub use paxos_net::{
-        ClientConfig, ClientError, ClusterSecret, CongestionControl, Credentials, EventOf,
-        EventStream, PeerAccess, PeerList, Read, ReadSource, VariableError, Variables, WatchError,
-        Watched, Watcher,
+        CertsError, ClientConfig, ClientError, ClusterSecret, CongestionControl, Credentials,
+        EventOf, EventStream, Network, PeerAccess, PeerList, Read, ReadSource, VariableError,
+        Variables, WatchError, Watched, Watcher,
     };
 }
 

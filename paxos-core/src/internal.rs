@@ -38,7 +38,6 @@ pub use crate::protocol::drops::{CommandPlace, DropEntry, DropMessage, SlotHold}
 pub use crate::protocol::effect::{ElectionPhase, MembershipStatus, Refusal};
 pub use crate::protocol::entry::{BatchContent, ClusterEntry};
 pub use crate::protocol::fork::Fork;
-pub use crate::protocol::key_limits::{KeyLimits, KeyLimitsChange, KeyUsage};
 pub use crate::protocol::lineage::{Descent, Lineage};
 pub use crate::protocol::link_survey::{SurveyAnswer, SurveyRound};
 pub use crate::protocol::local::{DiskCondition, Resignation, Restored};

@@ -119,6 +119,7 @@ pub use crate::cluster::role_kind::RoleKind;
 pub use crate::cluster::status::Status;
 pub use crate::encoding::{Encoding, EncodingError};
 pub use crate::protocol::effect::{Effect, Input, LeaderChange, Persist, Role};
+pub use crate::protocol::key_limits::{KeyLimits, KeyLimitsChange, KeyUsage};
 pub use crate::protocol::local::{LocalMessage, ReadLevel};
 pub use crate::protocol::message::{AcceptorMessage, LearnerMessage, ProposerMessage};
 pub use crate::protocol::routing::{Envelope, Message, receivers};

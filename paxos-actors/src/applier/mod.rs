@@ -22,9 +22,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use paxos_core::internal::{
-    Applied, AppliedSlots, DropStatus, HookWait, KeyLimits, SnapshotSchedule, UpkeepInput,
+    Applied, AppliedSlots, DropStatus, HookWait, SnapshotSchedule, UpkeepInput,
 };
-use paxos_core::{Effect, Slot, Time, Value};
+use paxos_core::{Effect, KeyLimits, Slot, Time, Value};
 
 use self::held::HeldEffects;
 use self::host::{ApplyHost, ApplyOutput, ApplyTimer};

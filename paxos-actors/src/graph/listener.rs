@@ -4,8 +4,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use paxos_core::internal::Life;
-use paxos_net::internal::{Endpoint, EndpointConfig, Network};
-use paxos_net::{Client, Credentials};
+use paxos_net::internal::{Endpoint, EndpointConfig};
+use paxos_net::{Client, Credentials, Network};
 
 use super::GraphConfig;
 use super::recovery::Run;

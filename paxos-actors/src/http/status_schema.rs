@@ -58,7 +58,7 @@ struct DropSchema {
 }
 
 #[derive(ToSchema)]
-#[schema(as = NodeView)]
+#[schema(as = NodeStatus)]
 struct NodeSchema {
     node: u64,
     addr: String,

@@ -14,8 +14,9 @@ use paxos_core::{
     ElectionOptions, ElectionPolicy, FrameworkVersion, Member, MemberRole, Membership, NodeId,
     RestoreError, SessionLimits, StateMachine,
 };
+use paxos_net::CertsError;
 use paxos_net::internal::{
-    Authority, CertsError, GIT_IGNORE, HostName, Identity, IdentityRole, KEY_PATTERNS, LEAF_LIFE,
+    Authority, GIT_IGNORE, HostName, Identity, IdentityRole, KEY_PATTERNS, LEAF_LIFE,
     keep_out_of_git,
 };
 use thiserror::Error;

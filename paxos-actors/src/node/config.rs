@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use paxos_core::NodeId;
-use paxos_net::internal::Network;
+use paxos_net::Network;
 
 use crate::config::cluster_file::ClusterFile;
 use crate::config::folders::{DATA, node_folder};

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use paxos_core::{Election, NodeId, Role, StateMachine};
-use paxos_net::internal::Network;
+use paxos_net::Network;
 
 use super::formation::{Founder, PeerConfig, prepare_directory};
 use super::restarts::ProcessRestart;

@@ -2,7 +2,8 @@
 
 use std::path::Path;
 
-use paxos_net::internal::{KeyKind, Network};
+use paxos_net::Network;
+use paxos_net::internal::KeyKind;
 
 use crate::config::start_error::StartError;
 use crate::runtime::clock::Clock;

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use paxos_core::internal::{ClusterId, Record};
 use paxos_core::{Election, Envelope, LeaderChange, Message, NodeId, Role, Slot, Value};
-use paxos_net::Credentials;
-use paxos_net::internal::{Network, keep_out_of_git};
+use paxos_net::internal::keep_out_of_git;
+use paxos_net::{Credentials, Network};
 
 use crate::config::start_error::StartError;
 use crate::log::{

@@ -13,9 +13,10 @@ use paxos_actors::node::Symptom;
 use paxos_actors::service::Position;
 use paxos_actors::{Client, Node, NodeId, NodeOf, PeerConfig, StateMachine};
 use paxos_core::Membership;
+use paxos_net::Network;
 use paxos_net::internal::{
-    ANY_CLUSTER, FormationTerms, FoundingStance, Identity, KeyKind, Network, WaitingEndpoint,
-    WaitingPeer, derive_authority,
+    ANY_CLUSTER, FormationTerms, FoundingStance, Identity, KeyKind, WaitingEndpoint, WaitingPeer,
+    derive_authority,
 };
 use tempfile::TempDir;
 use tokio::sync::mpsc::unbounded_channel;

@@ -139,7 +139,7 @@ impl Lineage {
         descent.expect("one of two logs is not the longer one")
     }
 
-    /// A node on an old disk can use a ballot again. So each extended entry begins an epoch: every
+    /// A node on an old disk can use a ballot again. So each cluster entry begins an epoch: every
     /// leadership announces the date before its commands.
     fn is_continued_by(&self, value: &Value) -> bool {
         let is_entry = match value {

@@ -73,8 +73,7 @@ pub enum Rejection {
     /// The membership change is invalid.
     #[error(transparent)]
     MembershipChange(ChangeError),
-    /// The node cannot use the command or query, for this reason. Programs of release 056cc99
-    /// receive [`Rejection::NotACommand`] instead.
+    /// The node cannot use the command or query, for this reason.
     #[error("the node cannot decode this request: {0}")]
     Unreadable(String),
     /// The command has waited in the log of a failed leader, and its idempotency key may have

@@ -3,12 +3,11 @@
 use std::time::Duration;
 
 use paxos_core::internal::{
-    Batch, ClusterEntry, Commands, Entry, KeyLimits, KeyLimitsChange, Operation, Origin, Outcome,
-    Reconfigure, Replica,
+    Batch, ClusterEntry, Commands, Entry, Operation, Origin, Outcome, Reconfigure, Replica,
 };
 use paxos_core::{
-    Ballot, Configurations, FrameworkVersion, IdempotencyKey, Membership, NodeId, Rejection,
-    SessionId, SessionLimits, Time, Value,
+    Ballot, Configurations, FrameworkVersion, IdempotencyKey, KeyLimits, KeyLimitsChange,
+    Membership, NodeId, Rejection, SessionId, SessionLimits, Time, Value,
 };
 
 use crate::sum::Sum;

@@ -260,6 +260,19 @@ impl Client {
         calls.join_all().await.into_iter().collect()
     }
 
+    /// Like [`Client::statuses`], without the fields that need the gateway. So a node answers even
+    /// if it is overloaded.
+    #[doc(hidden)]
+    pub async fn diagnoses(&self) -> BTreeMap<NodeId, Result<NodeStatus, ClientError>> {
+        let answers = self.ask_all_nodes(&Call::Details, details_in).await;
+        for (node, status) in &answers {
+            if let Ok(status) = status {
+                self.inner.nodes.dialer().delays.record_pace(*node, status.pace);
+            }
+        }
+        answers
+    }
+
     /// The heartbeats that a node has received, from the one with the number `first` on. The first
     /// call starts the recording.
     ///
@@ -344,7 +357,11 @@ pub(super) async fn details_over(
     wire: &Wire,
     deadline: Instant,
 ) -> Result<NodeStatus, ClientError> {
-    match ask_over(wire, Call::Details, deadline).await? {
+    details_in(ask_over(wire, Call::Details, deadline).await?)
+}
+
+fn details_in(response: Response) -> Result<NodeStatus, ClientError> {
+    match response {
         Response::Details(details) => Ok(*details),
         _ => Err(unexpected()),
     }

@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use paxos_core::Membership;
-use paxos_core::internal::{KeyLimits, KeyLimitsChange, KeyUsage};
+use paxos_core::{KeyLimits, KeyLimitsChange, KeyUsage, Membership};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::Client;

@@ -47,7 +47,7 @@ impl Client {
 /// then allows. If its timeout is exact, returns zero at once.
 pub async fn measured_timeout(client: &Client) -> Duration {
     if client.timeout_round_trips > 0 {
-        client.statuses().await;
+        client.diagnoses().await;
     }
     client.adaptive_timeout()
 }

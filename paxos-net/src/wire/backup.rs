@@ -37,7 +37,7 @@ pub struct LogPage {
     pub(crate) end: Slot,
 }
 
-/// A page on a connection. Other extended responses are JSON, which would add a third to its size.
+/// A page on a connection. Other enveloped responses are JSON, which would add a third to its size.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct LogPageFrame {
     pub(crate) id: u64,

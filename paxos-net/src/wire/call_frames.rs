@@ -88,7 +88,9 @@ pub fn decode_response(codec: Codec, frame: &[u8]) -> Result<ClientResponse, Dec
         }
         let VersionEnvelope { body: JsonFrame { id, json }, .. } =
             codec.decode(frame).or(Err(error))?;
-        Ok(ClientResponse { id, leader: None, response: Codec::Json.decode(json.as_bytes())? })
+        // A pong fits no call in a JSON frame. So only that call fails, and not the connection.
+        let response = serde_json::from_str(&json).unwrap_or(Response::Pong);
+        Ok(ClientResponse { id, leader: None, response })
     })
 }
 
@@ -126,6 +128,12 @@ mod tests {
                 }
             }
         }
+    }
+
+    #[test]
+    fn an_unknown_response_in_a_json_frame_reaches_its_call() {
+        let frame = Codec::Binary.encode(&JsonFrame::wrap(7, &"Future"));
+        assert_eq!(decode_response(Codec::Binary, &frame).unwrap().id, 7);
     }
 
     #[test]

@@ -114,6 +114,18 @@ async fn busy_responses_of_the_node_are_counted() {
 }
 
 #[tokio::test]
+async fn a_diagnosis_needs_neither_the_gateway_nor_room_on_the_connection() {
+    let (world, stub, endpoint) = one_node_with(|limits| limits.requests_per_connection = 1);
+    stub.set_behavior(Behavior::Hold);
+    let client = world.client(&[(1, &endpoint)]);
+    let busy = client.clone();
+    tokio::spawn(async move { busy.open().await });
+    stub.first_held().await;
+    stub.set_behavior(Behavior::Answer);
+    assert!(client.diagnoses().await[&NodeId(1)].is_ok());
+}
+
+#[tokio::test]
 async fn statuses_include_unreachable_nodes() {
     let world = World::new();
     let (_stubs, mut endpoints) = three_nodes(&world);

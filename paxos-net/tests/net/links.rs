@@ -9,8 +9,9 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use paxos_core::internal::{ElectionMessage, Heartbeat, Manifest, SnapshotMessage};
 use paxos_core::{AcceptorMessage, Ballot, LearnerMessage, Message, NodeId, Slot, Time};
+use paxos_net::Network;
 use paxos_net::internal::{
-    ClientResponse, Codec, Endpoint, Link, Network, PeerRefusal, Relay, Response, Sockets, Udp,
+    ClientResponse, Codec, Endpoint, Link, PeerRefusal, Relay, Response, Sockets, Udp,
 };
 use paxos_net::protocol::Refused;
 

@@ -6,8 +6,8 @@ use std::sync::OnceLock;
 
 use paxos_core::NodeId;
 use paxos_core::internal::ClusterId;
-use paxos_net::Credentials;
-use paxos_net::internal::{Authority, CertsError, Identity, KeyKind};
+use paxos_net::internal::{Authority, Identity, KeyKind};
+use paxos_net::{CertsError, Credentials};
 
 /// The cluster of all runs.
 pub const CLUSTER: ClusterId = ClusterId(0x5eed);

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use paxos_core::internal::KeyLimitsChange;
-use paxos_core::{IdempotencyKey, NodeId, Position, ReadLevel, SessionId, TopicFilter};
+use paxos_core::{
+    IdempotencyKey, KeyLimitsChange, NodeId, Position, ReadLevel, SessionId, TopicFilter,
+};
 use paxos_net::internal::ClusterObserver;
 use paxos_net::{Client, ClientConfig, ClientError, Watched};
 use paxos_virtual::{

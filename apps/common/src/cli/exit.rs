@@ -8,8 +8,7 @@ use paxos_actors::config::{ClusterFileError, StartError};
 use paxos_actors::node::bootstrap::InitError;
 use paxos_actors::node::{AdminError, Failure};
 use paxos_core::internal::MembershipError;
-use paxos_net::internal::CertsError;
-use paxos_net::{ClientError, CredentialsError, VariableError, WatchError};
+use paxos_net::{CertsError, ClientError, CredentialsError, VariableError, WatchError};
 use thiserror::Error;
 
 /// How a process ends.

@@ -41,7 +41,7 @@ pub async fn with_stuck_service(
         return error;
     }
     let asking = client.clone().with_timeout(DIAGNOSIS_TIME + 4 * client.round_trip());
-    let answers = timeout(2 * asking.timeout(), asking.statuses()).await.unwrap_or_default();
+    let answers = timeout(2 * asking.timeout(), asking.diagnoses()).await.unwrap_or_default();
     let mut findings = answers.into_values().flatten().flat_map(|details| details.findings);
     match findings.find(|finding| finding.is_stuck_service()) {
         Some(finding) => error.context(format!("{finding}. This call has ended with")),

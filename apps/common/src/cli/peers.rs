@@ -8,8 +8,8 @@ use std::sync::OnceLock;
 use std::thread;
 use std::time::Duration;
 
-use paxos_net::internal::{ClusterSearch, Discovery, IdentityRole, Network};
-use paxos_net::{ClientConfig, ClientError, Credentials, PeerAccess, Variables};
+use paxos_net::internal::{ClusterSearch, Discovery, IdentityRole};
+use paxos_net::{ClientConfig, ClientError, Credentials, Network, PeerAccess, Variables};
 use tokio::time::Instant;
 
 use crate::cli::app::block_on;

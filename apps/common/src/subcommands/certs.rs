@@ -13,11 +13,11 @@ use paxos_actors::config::ClusterFile;
 use paxos_actors::internal::node_folder;
 use paxos_actors::node::bootstrap::AUTHORITY_FOLDER;
 use paxos_core::NodeId;
-use paxos_net::Credentials;
 use paxos_net::internal::{
-    ANY_CLUSTER, Authority, CERTIFICATE_FILE, CertificateReport, CertsError, ExpiryWarning,
-    HostName, Identity, IdentityRole, LEAF_LIFE, Serial, certs,
+    ANY_CLUSTER, Authority, CERTIFICATE_FILE, CertificateReport, ExpiryWarning, HostName, Identity,
+    IdentityRole, LEAF_LIFE, Serial, certs,
 };
+use paxos_net::{CertsError, Credentials};
 use serde::Serialize;
 
 use self::of_secret::{CREDENTIAL_FILE, needs_no_files};

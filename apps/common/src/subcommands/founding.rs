@@ -6,8 +6,7 @@ use clap::Args;
 use paxos_actors::internal::{Clock, FoundedCluster, FoundingCommand};
 use paxos_actors::node::FoundingError;
 use paxos_core::StateMachine;
-use paxos_net::PeerAccess;
-use paxos_net::internal::Network;
+use paxos_net::{Network, PeerAccess};
 use serde::Serialize;
 
 use crate::cli::app::block_on;

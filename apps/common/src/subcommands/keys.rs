@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use bytesize::ByteSize;
 use clap::{Args, Subcommand};
-use paxos_core::internal::{KeyLimits, KeyLimitsChange, KeyUsage, format_duration, parse_duration};
+use paxos_core::internal::{format_duration, parse_duration};
+use paxos_core::{KeyLimits, KeyLimitsChange, KeyUsage};
 use serde::Serialize;
 
 use crate::cli::exit::Exit;

@@ -653,19 +653,18 @@ fn a_command_that_expired_during_a_pause_is_not_sent_before_the_next_tick() {
 
 #[test]
 fn only_a_node_can_ask_for_a_rejoin_and_only_for_its_own() {
-    let rejoining = |identity: &str, base| {
+    let rejoining = |identity: &str, is_rejoin, is_forced| {
         let mut table = table(GatewayOptions::default());
+        let checked = MembershipRequest::checked(Slot(1), membership());
         let call =
-            Call::Reconfigure(Box::new(MembershipRequest::checked(Slot(base), membership())));
+            Call::Reconfigure(Box::new(MembershipRequest { is_forced, is_rejoin, ..checked }));
         let caller = Caller { identity: identity.into(), ..caller() };
         table.requests(Time(0), caller, vec![ClientRequest { id: 1, timeout_ms: 1000, call }]);
         (table.rejoining_node(), table.waiting())
     };
-    let rejoin = 1 << 62;
-    let forced = 1 << 63;
-    assert_eq!(rejoining("peer/3", 1 | rejoin), (Some(NodeId(3)), 1));
-    assert_eq!(rejoining("peer/3", 1), (None, 0));
-    assert_eq!(rejoining("peer/3", 1 | rejoin | forced), (None, 0));
-    assert_eq!(rejoining("client/3", 1 | rejoin), (None, 0));
-    assert_eq!(rejoining("admin/3", 1 | rejoin).0, None);
+    assert_eq!(rejoining("peer/3", true, false), (Some(NodeId(3)), 1));
+    assert_eq!(rejoining("peer/3", false, false), (None, 0));
+    assert_eq!(rejoining("peer/3", true, true), (None, 0));
+    assert_eq!(rejoining("client/3", true, false), (None, 0));
+    assert_eq!(rejoining("admin/3", true, false).0, None);
 }

@@ -8,10 +8,9 @@ use std::{fmt, fs};
 use paxos_core::internal::{MembershipError, Quorums};
 use paxos_core::{MemberRole, Membership, NodeId, Slot};
 use paxos_net::internal::{
-    Authority, Discovery, MembersReport, Network, PeerAnswer, add_member_addresses,
-    measured_timeout,
+    Authority, Discovery, MembersReport, PeerAnswer, add_member_addresses, measured_timeout,
 };
-use paxos_net::{Client, ClientConfig, ClientError, Credentials, PeerList};
+use paxos_net::{Client, ClientConfig, ClientError, Credentials, Network, PeerList};
 use tokio::time::{Instant, sleep};
 
 use super::error::{AdminAdvice, AdminError};

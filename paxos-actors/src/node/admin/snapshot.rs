@@ -106,7 +106,7 @@ pub fn failure_of(node: NodeId, error: &AdminError) -> String {
 
 /// A hook that keeps failing raises no alarm, but also prevents a snapshot.
 async fn alarms_of(client: &Client, node: NodeId) -> String {
-    let details = client.statuses().await.remove(&node).and_then(Result::ok);
+    let details = client.diagnoses().await.remove(&node).and_then(Result::ok);
     let mut findings = details.iter().flat_map(|details| &details.findings);
     if let Some(stuck) = findings.find(|finding| finding.is_stuck_service()) {
         return printable(&stuck.text);

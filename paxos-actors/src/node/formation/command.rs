@@ -9,10 +9,10 @@ use futures_util::future::join_all;
 use paxos_core::internal::{ClusterId, format_duration};
 use paxos_core::{NodeId, StateMachine};
 use paxos_net::internal::{
-    DialError, Discovery, FormationTerms, FoundingOrder, Network, OrderAnswer, PeerAnswer,
-    PeerAnswers, SendOrderError, describe_silence, send_order,
+    DialError, Discovery, FormationTerms, FoundingOrder, OrderAnswer, PeerAnswer, PeerAnswers,
+    SendOrderError, describe_silence, send_order,
 };
-use paxos_net::{Client, ClientConfig, HealthFinding, PeerAccess, Severity, Symptom};
+use paxos_net::{Client, ClientConfig, HealthFinding, Network, PeerAccess, Severity, Symptom};
 use thiserror::Error;
 use tokio::time::{Instant, sleep, timeout};
 

@@ -9,10 +9,9 @@ use std::time::Duration;
 use paxos_core::internal::ClusterId;
 use paxos_core::{Membership, NodeId};
 use paxos_net::internal::{
-    ANY_CLUSTER, FormationTerms, HostName, Identity, Network, PeerDetails, SecretAuthority,
-    derive_authority,
+    ANY_CLUSTER, FormationTerms, HostName, Identity, PeerDetails, SecretAuthority, derive_authority,
 };
-use paxos_net::{Credentials, PeerList, VariableError};
+use paxos_net::{Credentials, Network, PeerList, VariableError};
 use tokio::time::sleep;
 
 use super::LOG_TARGET;

@@ -14,13 +14,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use paxos_core::internal;
 use paxos_core::internal::{
-    Applied, CommandPlace, CommandVariants, DropHistory, KeyLimits, KeyUsage, Lineage, LogDigest,
-    OverdueTimer, Replica, ReplicaSummary, Restored, ServiceTypes, SnapshotEncoder, SnapshotSource,
-    StateDigest, Undecodable, decode_request, marks, service_of_snapshot,
+    Applied, CommandPlace, CommandVariants, DropHistory, Lineage, LogDigest, OverdueTimer, Replica,
+    ReplicaSummary, Restored, ServiceTypes, SnapshotEncoder, SnapshotSource, StateDigest,
+    Undecodable, decode_request, marks, service_of_snapshot,
 };
 use paxos_core::{
-    Access, Configurations, FrameworkVersion, LocalMessage, Rejection, RestoreError, Slot,
-    StateMachine, Time, TopicFilter, Value,
+    Access, Configurations, FrameworkVersion, KeyLimits, KeyUsage, LocalMessage, Rejection,
+    RestoreError, Slot, StateMachine, Time, TopicFilter, Value,
 };
 
 pub use self::logged_command::LoggedCommand;

@@ -13,8 +13,7 @@ use parking_lot::Mutex;
 use paxos_actors::client::{ClientError, ReadLevel};
 use paxos_actors::http::{HttpCallerOf, HttpError, Routes};
 use paxos_actors::service::{IdempotencyKey, Rejection};
-use paxos_core::Random;
-use paxos_core::internal::KeyLimitsChange;
+use paxos_core::{KeyLimitsChange, Random};
 use serde::Deserialize;
 use tokio::sync::oneshot;
 

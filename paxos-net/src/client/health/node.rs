@@ -13,7 +13,7 @@ use crate::wire::protocol::status::NodeStatus;
 const WRITE_US_MAX: u64 = 50_000;
 
 impl HealthFinding {
-    /// The findings about a node of any release, the most severe first.
+    /// The findings about a node, the most severe first.
     #[doc(hidden)]
     pub fn of_node(report: &NodeStatus) -> Vec<Self> {
         let node = Some(report.node);

@@ -210,7 +210,9 @@ fn admit(
         Refused::TooLarge { size: size as u64, limit: COMMAND_MAX as u64 }
     } else if has_long_key(&call) {
         Refused::Rejected(Rejection::InvalidKey)
-    } else if client.in_flight() >= shared.limits.requests_per_connection {
+    } else if !call.bypasses_gateway()
+        && client.in_flight() >= shared.limits.requests_per_connection
+    {
         shared.counts.busy.add();
         Refused::Busy
     } else {

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use paxos_core::internal::{Lane, LinkMeasurement, RESULT_MAX, VersionEnvelope};
+use paxos_core::internal::{Lane, LinkMeasurement, RESULT_MAX, UpkeepMessage, VersionEnvelope};
 use paxos_core::{AcceptorMessage, FrameworkVersion, LearnerMessage, Message, NodeId, Value};
 use quinn::Connection;
 use serde::Serialize;
@@ -66,7 +66,8 @@ pub(super) struct LinkState {
     /// They differ if the peer has moved. The certificate shows at which one it answers.
     pub(super) addresses: Mutex<BTreeMap<AddressSource, String>>,
     pub(super) codec: Codec,
-    pub(super) up: Mutex<Option<Connection>>,
+    /// The connection, and the version that it has negotiated.
+    pub(super) up: Mutex<Option<(Connection, FrameworkVersion)>>,
     /// Why the peer refused the last dial, if it did.
     pub(super) refusal: Mutex<Option<String>>,
     /// The queue and the ledger of each lane, by its number.
@@ -125,7 +126,7 @@ impl LinkState {
     }
 
     pub(super) fn connection(&self) -> Option<Connection> {
-        self.up.lock().clone()
+        self.up.lock().as_ref().map(|(connection, _)| connection.clone())
     }
 
     pub(super) fn count(&self, sent: bool) {
@@ -135,8 +136,7 @@ impl LinkState {
 
     pub(super) fn send(&self, message: &Message) {
         if let Message::Upkeep(message) = message {
-            self.queue(CONTROL, &VersionEnvelope::new(message.since(), message), None);
-            return;
+            return self.send_upkeep(message);
         }
         let lane = match message.lane() {
             Lane::Datagram => {
@@ -185,6 +185,18 @@ impl LinkState {
             return self.relay_large(response.clone());
         }
         self.queue(RELAY, relay, CopyKey::of_relay(relay))
+    }
+
+    /// Drops a message that the peer does not know.
+    fn send_upkeep(&self, message: &UpkeepMessage) {
+        self.queue_lingering();
+        // The lock keeps the message from reaching a later connection with a lower version.
+        let up = self.up.lock();
+        if up.as_ref().is_some_and(|(_, version)| *version >= message.since()) {
+            let envelope = VersionEnvelope::new(message.since(), message);
+            let queued = self.outbox(CONTROL).push(self.codec, &[envelope], PEER_FRAME_MAX);
+            self.count(queued.is_ok());
+        }
     }
 
     /// A large result takes the lane of snapshots, so that other responses do not wait for it.
@@ -315,9 +327,9 @@ impl LinkState {
         self.is_in_doubt.send_if_modified(|old| std::mem::replace(old, new) != new);
     }
 
-    pub(super) fn set_connection(&self, connection: &Connection) {
+    pub(super) fn set_connection(&self, connection: &Connection, version: FrameworkVersion) {
         *self.gauge.lock() = Gauge::of(connection);
-        *self.up.lock() = Some(connection.clone());
+        *self.up.lock() = Some((connection.clone(), version));
     }
 
     /// Closes the connection and clears the queues. Returns whether the link was up.
@@ -329,7 +341,7 @@ impl LinkState {
             outbox.clear();
         }
         *self.ledgers.lock() = Default::default();
-        was.inspect(|connection| Close::DONE.apply(connection)).is_some()
+        was.inspect(|(connection, _)| Close::DONE.apply(connection)).is_some()
     }
 }
 

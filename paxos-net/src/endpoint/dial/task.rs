@@ -77,7 +77,7 @@ async fn stay_connected(
     while !shared.is_closing() {
         let Dialed { connection, incarnation, version } = dialer.dial(replacement.take()).await;
         let began = Instant::now();
-        state.set_connection(&connection);
+        state.set_connection(&connection, version);
         let address = canonical(connection.remote_address());
         shared.clients.change_addresses(|addresses| addresses.set_reached(peer, address));
         let protocol = version.protocol();

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use paxos_core::internal::{
-    ClusterId, CommandPlace, Descent, FILTER_BYTES_MAX, FILTERS_MAX, HistoryMark, KeyLimitsChange,
-    LeaseChange, Life, Manifest, Operation, Outcome, Page, payload,
+    ClusterId, CommandPlace, Descent, FILTER_BYTES_MAX, FILTERS_MAX, HistoryMark, LeaseChange,
+    Life, Manifest, Operation, Outcome, Page, payload,
 };
-use paxos_core::{NodeId, Position, ReadLevel, Rejection, Slot, TopicFilter};
+use paxos_core::{KeyLimitsChange, NodeId, Position, ReadLevel, Rejection, Slot, TopicFilter};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::{Duration, SystemTime};
 
-use paxos_core::internal::{CommandPlace, KeyUsage, Life, Measurements};
+use paxos_core::internal::{CommandPlace, Life, Measurements};
 use paxos_core::{
-    ElectionOptions, FrameworkVersion, MemberRole, NodeId, RoleKind, Slot, Status, Time,
+    ElectionOptions, FrameworkVersion, KeyUsage, MemberRole, NodeId, RoleKind, Slot, Status, Time,
 };
 use serde::{Deserialize, Serialize};
 

@@ -121,7 +121,7 @@ pub fn sql_text(input: &[u8]) -> bool {
     end > 0
 }
 
-/// Frames between a client and a node, or the JSON within the frame of an extended call.
+/// Frames between a client and a node, or the JSON within the envelope of a call.
 pub fn client_frames(input: &[u8]) -> bool {
     read_frames::<ClientRequest>(input, CLIENT_FRAME_MAX)
         | read_frames::<ClientResponse>(input, CLIENT_FRAME_MAX)

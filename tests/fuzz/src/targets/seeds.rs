@@ -66,7 +66,7 @@ pub fn of(target: &str) -> Vec<Vec<u8>> {
         "backup_log" => [vec![backup_log()], backup_logs_with_drop()].concat(),
         "client_frames" => [client_frames(), failure_calls()].concat(),
         "cluster_file" => vec![cluster_file()],
-        "commands" => [select_services(batches()), extended_entries()].concat(),
+        "commands" => [select_services(batches()), cluster_entries()].concat(),
         "drop_files" => super::drop_files::seeds(),
         "event_id" => vec!["7.0".into(), format!("7.2.{CLUSTER}").into()],
         "exports" => {
@@ -307,8 +307,8 @@ fn batches() -> [Vec<u8>; 3] {
     [batch(&counter), batch(&lock), batch(&chat)]
 }
 
-/// Each kind of extended entry, for the counter.
-fn extended_entries() -> Vec<Vec<u8>> {
+/// Each kind of cluster entry, for the counter.
+fn cluster_entries() -> Vec<Vec<u8>> {
     let command = Some(Bytes::from_static(b"\0\x04hits\x02"));
     let run = MigratedOperation::Run { session: SessionId(1), sequence: 1, hash: 7, command };
     let mut batch = MigratedBatch::default();

@@ -5,8 +5,8 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use paxos_core::NodeId;
-use paxos_net::internal::{Entropy, Network};
-use paxos_net::{Client, ClientConfig, Credentials};
+use paxos_net::internal::Entropy;
+use paxos_net::{Client, ClientConfig, Credentials, Network};
 
 use super::VirtualCluster;
 use crate::credentials::{self, CLIENTS_MAX};

@@ -9,7 +9,8 @@ use paxos_actors::NodeConfig;
 use paxos_actors::config::StartError;
 use paxos_actors::internal::{Clock, Directory, Log, MemoryDisk, Surroundings};
 use paxos_core::{MemberRole, NodeId};
-use paxos_net::internal::{Entropy, KeyKind, Network};
+use paxos_net::Network;
+use paxos_net::internal::{Entropy, KeyKind};
 use tokio::sync::mpsc;
 
 use super::{Machine, VirtualCluster, node_address};

@@ -28,8 +28,8 @@ use paxos_actors::node::Failure;
 use paxos_actors::{NodeConfig, NodeHandle};
 use paxos_core::internal::Recovered;
 use paxos_core::{Ballot, Election, FrameworkVersion, MemberRole, NodeId, Random, Time};
-use paxos_net::Client;
-use paxos_net::internal::{Entropy, Network};
+use paxos_net::internal::Entropy;
+use paxos_net::{Client, Network};
 use tempfile::TempDir;
 use tokio::time::{Instant, timeout_at};
 

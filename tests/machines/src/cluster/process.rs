@@ -8,7 +8,8 @@ use paxos_actors::driver::{Environment, Observer};
 use paxos_actors::internal::{Clock, Log, MemoryDisk, OpenError, Surroundings, Writes};
 use paxos_core::internal::Recovered;
 use paxos_core::{Election, NodeId};
-use paxos_net::internal::{KeyKind, Network};
+use paxos_net::Network;
+use paxos_net::internal::KeyKind;
 
 use super::monitor::Monitor;
 use crate::credentials::{self, CLUSTER};

@@ -1,6 +1,6 @@
 //! Clusters whose nodes run different releases of the framework.
 //!
-//! A node of version 1 receives no extended messages, and only the new release receives those of
+//! A node of version 1 receives no upkeep messages, and only the new release receives those of
 //! version 4. At a restart, the operator installs the new release, or goes back as long as another
 //! member has the old one.
 

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use paxos_core::internal::{
-    ClusterEntry, CommandBasis, Commands, KeyLimits, KeyLimitsChange, Operation, Outcome, ReadMemo,
-    RecordedRead,
+    ClusterEntry, CommandBasis, Commands, Operation, Outcome, ReadMemo, RecordedRead,
 };
 use paxos_core::{
-    Envelope, FrameworkVersion, IdempotencyKey, LocalMessage, NodeId, Proposal, ReadLevel, Slot,
+    Envelope, FrameworkVersion, IdempotencyKey, KeyLimits, KeyLimitsChange, LocalMessage, NodeId,
+    Proposal, ReadLevel, Slot,
 };
 use paxos_machines::partitions::{Shape, cut_links};
 

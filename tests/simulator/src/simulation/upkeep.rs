@@ -1,6 +1,6 @@
 //! Drives the `Upkeep` of each node: readings, inputs, effects and one timer.
 //!
-//! A node with version 1 of the framework has one too, but without extended messages, measured
+//! A node with version 1 of the framework has one too, but without upkeep messages, measured
 //! timers or a priority.
 
 use std::hash::Hash;
@@ -30,7 +30,7 @@ const WRONG_FOR_MAX: Duration = Duration::from_secs(3);
 #[derive(Debug)]
 pub(super) enum UpkeepEvent {
     Input(UpkeepInput),
-    /// An extended message arrives. Its connection ends with the process of the receiver.
+    /// An upkeep message arrives. Its connection ends with the process of the receiver.
     Message(NodeId, UpkeepMessage),
     Timer,
     /// The leader has sent its heartbeats.

@@ -7,8 +7,8 @@ use paxos_actors::internal::{FoundingCommand, SnapshotContent};
 use paxos_core::internal::{ClusterId, Replica};
 use paxos_core::{MemberRole, StateMachine};
 use paxos_machines::{Host, address_of_client};
-use paxos_net::internal::{MembersReport, Network};
-use paxos_net::{Client, ClientConfig, ClientError};
+use paxos_net::internal::MembersReport;
+use paxos_net::{Client, ClientConfig, ClientError, Network};
 use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::Instant;
 

@@ -13,8 +13,8 @@ use parking_lot::Mutex;
 use paxos_actors::internal::{Clock, MemoryDisk, RuntimeClock};
 use paxos_core::NodeId;
 use paxos_machines::{Host, Switch, Trace, node_address};
-use paxos_net::internal::{ANY_CLUSTER, Entropy, Identity, KeyKind, Network, derive_authority};
-use paxos_net::{ClusterSecret, PeerAccess, PeerList};
+use paxos_net::internal::{ANY_CLUSTER, Entropy, Identity, KeyKind, derive_authority};
+use paxos_net::{ClusterSecret, Network, PeerAccess, PeerList};
 use tempfile::TempDir;
 
 use super::history::History;
