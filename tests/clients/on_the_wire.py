@@ -90,6 +90,7 @@ def check_forms_of_answers(_, driver):
     valid = [ok + sized, ok + b"Long: " + b"x" * 3000 + b"\r\n" + sized,
              b"HTTP/1.1 103 Early Hints\r\nLink: </a>\r\n\r\n" + ok + sized,
              chunked + b"0\r\n\r\n", chunked + b"000\r\nTrailer: a\r\n\r\n",
+             chunked + b"%016x\r\n \r\n%016x\r\n\r\n" % (1, 0),
              ok + b"Connection: close\r\n" + sized, b"HTTP/1.0 200 OK\r\n" + sized,
              ok + b"Connection: close\r\n\r\n" + body]
     invalid = [b"SSH-2.0\r\n\r\n", ok + b"Content-Length: 3\r\n" + sized, chunked + b"x\r\n",

@@ -6,7 +6,7 @@ const LINES_MAX = 65_536;
 const STATUS = /^HTTP\/1\.[01] [1-5]\d\d[ \r]/;
 const FRAMING = /\r\n(content-length|transfer-encoding|connection):([^\r]*)/gi;
 const LENGTH = /^\d{1,15}$/;
-const CHUNK_SIZE = /^[\da-f]{1,12}[ \t]*(;|\r\n)/i;
+const CHUNK_SIZE = /^0*[\da-f]{1,12}[ \t]*(;|\r\n)/i;
 
 /** A part of a response (RFC 9112). The body of `rest` lasts until the connection ends. */
 type Part = "head" | "body" | "rest" | "size" | "chunk" | "chunk end" | "trailer" | "end";
