@@ -72,7 +72,7 @@ def check_repeats(place, driver):
 def check_retry_after(_, driver):
     for value in ("3600", "Fri, 31 Dec 2100 23:59:59 GMT"):
         def script(exchange, value=value):
-            exchange.answer(429, {"error": "busy"}, [("Retry-After", value)])
+            exchange.answer(429, {"v": 1, "error": "busy"}, [("Retry-After", value)])
 
         with StandIn(script) as busy, StandIn() as free:
             expect(driver.connect(busy.url).error("command", None, timeout=5).name, "Unavailable")

@@ -8,20 +8,23 @@ from stand_ins import StandIn
 
 ANSWERS = {
     "ok": (200, {"reply": 7, "answer": 7, "slot": 1}),
-    "busy": (429, {"error": "busy", "code": "outcome_unknown"}),
-    "no quorum": (503, {"error": "no quorum"}),
-    "unknown": (504, {"error": "unknown"}),
-    "cannot read": (400, {"error": "unknown variant"}),
-    "rejects": (409, {"error": "rejected"}),
-    "no token": (401, {"error": "who are you", "code": "outcome_unknown"}),
-    "partly": (422, {"error": "a step has failed", "code": "partly_applied"}),
-    "suspects": (500, {"error": "two deaths", "code": "suspected"}),
+    "busy": (429, {"v": 1, "error": "busy", "code": "outcome_unknown"}),
+    "no quorum": (503, {"v": 1, "error": "no quorum"}),
+    "unknown": (504, {"v": 1, "error": "unknown"}),
+    "cannot read": (400, {"v": 1, "error": "unknown variant"}),
+    "rejects": (409, {"v": 1, "error": "rejected"}),
+    "no token": (401, {"v": 1, "error": "who are you", "code": "outcome_unknown"}),
+    "partly": (422, {"v": 1, "error": "a step has failed", "code": "partly_applied"}),
+    "suspects": (500, {"v": 1, "error": "two deaths", "code": "suspected"}),
     "proxy denies": (403, "forbidden"),
     "proxy loses": (502, "bad gateway"),
     "proxy gives up": (504, "gateway timeout"),
     "other server": (200, {"status": "ok"}),
-    "key reused": (422, {"error": "other bytes", "code": "key_reused"}),
-    "old key reused": (400, {"error": "this idempotency key was used for another command"}),
+    "key reused": (422, {"v": 1, "error": "other bytes", "code": "key_reused"}),
+    "old key reused": (400, {"v": 1, "error": "this idempotency key was used for another command"}),
+    "gateway denies": (403, {"error": "Forbidden"}),
+    "gateway loses": (502, {"status": 502, "error": "Bad Gateway"}),
+    "gateway": (503, {"error": {"code": 503, "message": "the upstream has failed"}}),
     "proxy": (503, "no server is available"),
 }
 # The method, the nodes, the result, and the nodes that must never get the request. A node that
@@ -42,6 +45,9 @@ CASES = [
     ("command", ["other server"], "OutcomeUnknown", []),
     ("command", ["key reused", "ok"], "OutcomeUnknown", [1]),
     ("command", ["old key reused", "ok"], "OutcomeUnknown", [1]),
+    ("command", ["gateway loses", "ok"], 7, []),
+    ("command", ["gateway"], "OutcomeUnknown", []),
+    ("command", ["dies", "gateway denies"], "OutcomeUnknown", []),
     ("query", ["proxy gives up", "dies", "ok"], "Unavailable", [2]),
     ("query", ["proxy loses", "proxy loses", "ok"], "Suspected", [2]),
     ("query", ["dies", "dies", "ok"], "Suspected", [2]),
@@ -59,7 +65,7 @@ def behave(exchange, behaviour):
     elif exchange.path == "/livez":
         exchange.answer(200, {"status": "ok"}, [("Connection", "close")])
     elif exchange.command == "GET":
-        exchange.answer(404, {"error": "there is no stream"}, [("Connection", "close")])
+        exchange.answer(404, {"v": 1, "error": "there is no stream"}, [("Connection", "close")])
     elif behaviour != "dies":
         # On a slow machine, the timeout could cut a repeat off, whose outcome is then unknown.
         pause = [("Retry-After", "3600")] if behaviour in ("busy", "no quorum") else []
@@ -114,7 +120,7 @@ def check_no_late_repeat(driver):
     def script(exchange):
         if len(node.requests) > 1:
             return exchange.hang()
-        exchange.answer(503, {"error": "no quorum"}, [("Retry-After", "5")])
+        exchange.answer(503, {"v": 1, "error": "no quorum"}, [("Retry-After", "5")])
 
     with StandIn(script) as node:
         failed = driver.connect(node.url, timeout=5.9).error("command", None)

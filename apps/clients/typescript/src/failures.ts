@@ -43,10 +43,11 @@ export function outcomeOf(response: Response, field: string): Outcome {
     body = {};
   }
   if (status === 200 && body[field] !== undefined) return { kind: "answer", body };
-  const { error, code } = body as { error?: unknown; code?: string };
+  const { v, error, code } = body as { v?: unknown; error?: unknown; code?: string };
   const retryAfterMs = millisecondsOf(response.header("retry-after") ?? "0");
   const isTemporary = [408, 429, 503].includes(status);
-  if (typeof error !== "string") {
+  // Gateways also write JSON with a field `error`, but without `v`.
+  if (v === undefined || typeof error !== "string") {
     // A proxy has answered. It may have passed the request on, and knows no other attempt.
     const isFinal = status >= 300 && status < 500 && !isTemporary;
     const kinds: Record<number, Failure["kind"]> = { 502: "died", 504: "silent" };

@@ -56,13 +56,13 @@ def outcome_of(response: Response, field: str) -> Any:
     if status == 200 and field in body:
         return body
     retry_after = seconds_of(response.header(b"retry-after") or "0")
-    if "error" not in body:
+    # Gateways also write JSON with a field `error`, but without `v`.
+    if "v" not in body or not isinstance(text := body.get("error"), str):
         # A proxy has answered. It may have passed the request on, and knows no other attempt.
         kind = Kind.FINAL if 300 <= status < 500 and status not in (408, 429) else Kind.UNKNOWN
         kind = {502: Kind.DIED, 504: Kind.SILENT}.get(status, kind)
         text = f"status {status} without an answer of a node"
         return Failure(kind, text, status, "outcome_unknown", retry_after)
-    text = str(body["error"])
     if body.get("code") == "key_reused" or (status == 400 and KEY_REUSED in text):
         text = "an earlier request with this key had other content, so look up its result"
         return Failure(Kind.FINAL, text, 422, "key_reused")
