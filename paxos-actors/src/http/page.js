@@ -169,11 +169,10 @@ async function call(path, options = {}) {
 function answerOf({ response, text }) {
   const { ok, status, headers } = response;
   if (ok) return JSON.parse(text, exactly);
-  // The error of a proxy is no JSON.
-  const isJson = headers.get("Content-Type")?.includes("json");
-  const { error, code } = isJson ? JSON.parse(text) : { error: `The server answers with status ${status}.` };
-  // Only a node knows whether an earlier attempt has had an effect.
-  const isOfNode = isJson && typeof error === "string";
+  const body = headers.get("Content-Type")?.includes("json") ? JSON.parse(text) : null;
+  // Only a node knows whether an earlier attempt has had an effect. A proxy may send JSON too.
+  const isOfNode = body?.v !== undefined && typeof body.error === "string";
+  const { error, code } = isOfNode ? body : { error: `The server answers with status ${status}.` };
   const isRefusal = isOfNode && [400, 403, 409, 413].includes(status) && code !== "outcome_unknown";
   throw Object.assign(new Error(error), { status, isRefusal });
 }
