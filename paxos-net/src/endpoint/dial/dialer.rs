@@ -12,6 +12,7 @@ use tracing::debug;
 
 use crate::endpoint::dial::link_state::LinkState;
 use crate::endpoint::state::Shared;
+use crate::legacy;
 use crate::transport::dial::{self, DialError};
 use crate::transport::limits::Limits;
 use crate::transport::network::Entropy;
@@ -112,8 +113,11 @@ impl PeerDialer {
         let hello =
             timeout_at(deadline, exchange_hello(shared, state, &connection, &address)).await;
         let hello = hello.map_err(|_| DialError::Silent { address })??;
-        let version =
-            FrameworkVersion::negotiate(hello.version).ok_or(DialError::OldNode(hello.version))?;
+        let Some(version) = FrameworkVersion::negotiate(hello.version) else {
+            // The peer has accepted the connection, so it logs why it ends.
+            Close::TOO_OLD.apply_with(&connection, &legacy::node_is_too_old(hello.version));
+            return Err(DialError::OldNode(hello.version));
+        };
         if shared.peers.is_former_life(state.peer, hello.incarnation) {
             Close::FORMER_LIFE.apply(&connection);
             return Err(DialError::Failed("only a former life of it answers".to_owned()));
