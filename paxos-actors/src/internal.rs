@@ -79,22 +79,3 @@ pub use crate::runtime::service::panics::{
 };
 pub use crate::runtime::service::watch::SlotWatch;
 pub use crate::runtime::service::{AnyReplica, ApplyError};
-
-/// Computations take no virtual time. A node that starts with this clock needs this long to encode
-/// a large live state.
-pub fn set_encoding_time(
-    clock: &mut crate::runtime::clock::RuntimeClock,
-    time: std::time::Duration,
-) {
-    clock.encoding_time = time;
-}
-
-/// For the time `lasts`, a node with this clock needs `call_time` for each group of slots or
-/// queries.
-pub fn slow_down_service(
-    clock: &crate::runtime::clock::RuntimeClock,
-    call_time: std::time::Duration,
-    lasts: std::time::Duration,
-) {
-    clock.slow_down(call_time, lasts);
-}

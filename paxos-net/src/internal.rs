@@ -71,9 +71,3 @@ pub use crate::wire::protocol::status::{
     CommandRate, HeartbeatPage, NetworkDetails, ReceivedHeartbeat, Versions,
 };
 pub use crate::wire::protocol::unavailable::Unavailable;
-
-/// Like [`Endpoint::close`], before a restart. The next run resets the connections that
-/// miss the notice.
-pub async fn close_at_once(endpoint: Endpoint) {
-    endpoint.close_within(Endpoint::FAREWELL_TIME).await;
-}

@@ -10,7 +10,7 @@ use futures_util::future::LocalBoxFuture;
 use parking_lot::Mutex;
 use paxos_core::internal::BLOCKED_AFTER;
 use paxos_core::{ElectionPolicy, LocalMessage};
-use paxos_net::internal::{EndpointSocket, HttpsCertificate, close_at_once};
+use paxos_net::internal::{EndpointSocket, HttpsCertificate};
 use paxos_net::{Client, Credentials};
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, timeout};
@@ -215,7 +215,7 @@ impl RunningNode {
             client.close().await;
         }
         if actors.router.stop.is_aborted() {
-            close_at_once(listener.endpoint).await;
+            listener.endpoint.close_at_once().await;
         } else {
             listener.endpoint.close().await;
         }

@@ -80,7 +80,9 @@ pub struct RuntimeClock {
     ahead: Arc<AtomicU64>,
     /// The end of the node's pause, in microseconds of the runtime since `since`.
     paused_until: Arc<AtomicU64>,
-    pub(crate) encoding_time: Duration,
+    /// Computations take no virtual time. A node that starts with this clock needs this long to
+    /// encode a large live state.
+    pub encoding_time: Duration,
     slow_calls: Arc<Mutex<Option<SlowCalls>>>,
 }
 
@@ -112,7 +114,9 @@ impl RuntimeClock {
         self.paused_until.fetch_max(until.as_micros() as u64, Ordering::Relaxed);
     }
 
-    pub(crate) fn slow_down(&self, call_time: Duration, lasts: Duration) {
+    /// For the time `lasts`, a node with this clock needs `call_time` for each group of slots or
+    /// queries.
+    pub fn slow_down(&self, call_time: Duration, lasts: Duration) {
         if let Ok(mut slow_calls) = self.slow_calls.lock() {
             *slow_calls = Some(SlowCalls { call_time, until: Instant::now() + lasts });
         }

@@ -41,7 +41,7 @@ pub struct Endpoint {
 
 impl Endpoint {
     /// Enough time to send the last packet of each connection.
-    pub(crate) const FAREWELL_TIME: Duration = Duration::from_millis(10);
+    const FAREWELL_TIME: Duration = Duration::from_millis(10);
 
     /// The address of the socket, with the port that the system chose if the configured port was 0.
     ///
@@ -78,7 +78,13 @@ impl Endpoint {
         self.close_within(CLOSE_TIMEOUT).await;
     }
 
-    pub(crate) async fn close_within(self, time_for_connections: Duration) {
+    /// Like [`Endpoint::close`], before a restart. The next run resets the connections that miss
+    /// the notice.
+    pub async fn close_at_once(self) {
+        self.close_within(Self::FAREWELL_TIME).await;
+    }
+
+    async fn close_within(self, time_for_connections: Duration) {
         self.shared.stop();
         // If the packets are lost, the other ends close their connections after the idle timeout.
         if timeout(time_for_connections, self.shared.quic.wait_idle()).await.is_err() {

@@ -90,7 +90,7 @@ impl VirtualCluster {
     /// Nodes that start from now on need this long to encode a large live state.
     pub fn set_encoding_time(&mut self, time: Duration) {
         for machine in self.nodes.values_mut() {
-            paxos_actors::internal::set_encoding_time(&mut machine.clock, time);
+            machine.clock.encoding_time = time;
         }
     }
 
@@ -100,7 +100,7 @@ impl VirtualCluster {
         let Some(machine) = self.nodes.get(&node).filter(|_| self.runs(node)) else { return false };
         let text = || format!("-- its service needs {call_time:?} for each call, for {lasts:?}");
         self.trace.action(&node.to_string(), &("service", call_time, lasts), text);
-        paxos_actors::internal::slow_down_service(&machine.clock, call_time, lasts);
+        machine.clock.slow_down(call_time, lasts);
         true
     }
 
