@@ -71,7 +71,7 @@ impl RawConnection {
     /// Sends the hello of a client and these requests at once. Returns whether any byte comes back.
     pub async fn is_answered(&self, requests: &[ClientRequest]) -> bool {
         let Ok((mut send, mut receive)) = self.connection.open_bi().await else { return false };
-        send.write_all(&[hello(VERSION), encode(requests)].concat()).await.ok();
+        send.write_all(&[hello(), encode(requests)].concat()).await.ok();
         matches!(receive.read(&mut [0]).await, Ok(Some(_)))
     }
 }
@@ -92,24 +92,13 @@ impl RawClient {
     /// # Panics
     /// If the node does not answer.
     pub async fn connect(cluster: &Cluster, node: u64) -> RawClient {
-        RawClient::connect_as(cluster, "client", node, VERSION).await
-    }
-
-    /// Like [`RawClient::connect`], with another certificate or the protocol of another release.
-    pub async fn connect_as(
-        cluster: &Cluster,
-        identity: &str,
-        node: u64,
-        protocol: u32,
-    ) -> RawClient {
-        let raw = RawConnection::open(cluster, identity, node, "paxos-client/1").await;
-        Self::over(raw, protocol).await
+        Self::over(RawConnection::open(cluster, "client", node, "paxos-client/1").await).await
     }
 
     /// Exchanges the first messages on a new connection.
-    pub async fn over(raw: RawConnection, protocol: u32) -> RawClient {
+    pub async fn over(raw: RawConnection) -> RawClient {
         let (mut send, mut receive) = raw.connection.open_bi().await.expect("one stream is free");
-        send.write_all(&hello(protocol)).await.expect("the connection is open");
+        send.write_all(&hello()).await.expect("the connection is open");
         let mut decoder = FrameDecoder::new(CLIENT_FRAME_MAX);
         let frame = read(&mut receive, &mut decoder).await;
         let welcome = Codec::Binary.decode(&frame).expect("nodes send valid frames");
@@ -149,9 +138,9 @@ impl RawClient {
     }
 }
 
-fn hello(protocol: u32) -> Vec<u8> {
+fn hello() -> Vec<u8> {
     let mut bytes = Vec::new();
-    append(&mut bytes, Codec::Binary, &ClientHello { version: protocol }, CLIENT_FRAME_MAX)
+    append(&mut bytes, Codec::Binary, &ClientHello { version: VERSION }, CLIENT_FRAME_MAX)
         .expect("the message is below the limit");
     bytes
 }

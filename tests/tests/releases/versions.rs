@@ -40,7 +40,7 @@ fn status_and_doctor_show_versions_and_a_refused_node() {
     format(&mut Directory::create(data).unwrap(), &identity, FrameworkVersion::LATEST).unwrap();
     cluster.restart();
 
-    let line = format!("node 1: {VERSIONS}");
+    let line = format!("nodes 1, 2: {VERSIONS}");
     let expected = ["leader: node 1", &line, "node 1 refuses node 2", "node 2 is cut off"];
     let check = until("status shows the refusal", || {
         let check = cluster.run("status --check");

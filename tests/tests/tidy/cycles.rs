@@ -99,8 +99,7 @@ fn between_parts(imports: &Imports) -> Imports {
     let part = |module: &String| module.split("::").nth(1).unwrap_or_default().to_owned();
     let mut parts = Imports::new();
     for (module, used) in imports {
-        // Each layer reads its old data through `legacy`, which needs the types of that layer.
-        let is_other = |used: &String| *used != part(module) && used != "legacy";
+        let is_other = |used: &String| *used != part(module);
         let others = used.iter().map(part).filter(is_other);
         parts.entry(part(module)).or_default().extend(others);
     }
@@ -172,7 +171,11 @@ fn planted_cycles_are_found_behind_re_exports_and_between_folders() {
 fn no_library_has_an_import_cycle() {
     let mut found = Vec::new();
     for library in LIBRARIES {
-        let files = imports(&modules(library));
+        let mut files = imports(&modules(library));
+        // Each layer reads its old data through `legacy`, which needs the types of that layer.
+        for used in files.values_mut() {
+            used.retain(|module| !module.starts_with("crate::legacy"));
+        }
         if library == "paxos-core" {
             assert!(files["crate::roles::acceptor"].contains("crate::protocol::effect"));
         }

@@ -40,7 +40,7 @@ const DROP_ENTRIES: [DropEntry; 4] = [
     DropEntry::Seal { end: Slot(5) },
 ];
 
-const HEARTBEAT_TRACES: [&str; 9] = [
+const HEARTBEAT_TRACES: [&str; 8] = [
     "PING h (h) 56(84) bytes of data.\n64 bytes from h: icmp_seq=65535 ttl=64 time=1.5 ms\n\
      no answer yet for icmp_seq=0\n64 bytes from h: icmp_seq=1 ttl=64 time=2 ms (DUP!)\n\
      3 packets transmitted, 2 received, time 100ms\n",
@@ -54,7 +54,6 @@ const HEARTBEAT_TRACES: [&str; 9] = [
     "Title\nDay,At,Address,Status,Ping\n1/2/26,1:00:00 PM,h,a,9 ms\n1/2/26,1:00:01 PM,,b,0\n\
      1/2/26,1:00:02 PM,h,a,<1\n",
     "clock|avg_ms|loss|error\n1767225601|9|0 %|\n1767225602|0|100|x\n1767225603|8|0|\n",
-    "r\0t\0t\0\n\x001\0\n\0\n\x002\0\n\0",
 ];
 
 /// The seeds of a target.

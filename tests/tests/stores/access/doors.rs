@@ -13,7 +13,7 @@ use paxos_core::{
     Encoding, IdempotencyKey, Membership, NodeId, Position, ReadLevel, Slot, TopicFilter,
 };
 use paxos_kv::KvStore;
-use paxos_net::internal::{Call, ClientRequest, MembershipRequest, Response, VERSION};
+use paxos_net::internal::{Call, ClientRequest, MembershipRequest, Response};
 use paxos_net::protocol::Refused;
 use paxos_sqlite::SqlStore;
 use serde::de::DeserializeOwned;
@@ -336,7 +336,7 @@ async fn try_path(
 /// `None` after a temporary error.
 async fn is_admitted(nodes: &Nodes, node: u64, folder: &str, call: &Call) -> Option<bool> {
     let request = ClientRequest { id: 1, timeout_ms: 5000, call: call.clone() };
-    match nodes.raw(node, folder, VERSION).await.send_all(&[request]).await.remove(0).response {
+    match nodes.raw(node, folder).await.send_all(&[request]).await.remove(0).response {
         Response::Refused(Refused::Busy | Refused::Unavailable(_)) | Response::Unknown { .. } => {
             None
         }

@@ -161,11 +161,11 @@ impl Nodes {
         Client::new(ClientConfig { timeout: TIMEOUT, via, ..config }).unwrap()
     }
 
-    pub async fn raw(&self, node: u64, folder: &str, protocol: u32) -> RawClient {
+    pub async fn raw(&self, node: u64, folder: &str) -> RawClient {
         let (folder, address) = (self.path(folder), self.file.address(NodeId(node)).unwrap());
         let raw =
             RawConnection::open_at(self.file.cluster, &folder, node, address, "paxos-client/1");
-        RawClient::over(raw.await, protocol).await
+        RawClient::over(raw.await).await
     }
 
     /// Whether node 1 sends any byte to a client with the certificate in this folder, or with none.

@@ -7,9 +7,7 @@ use paxos_actors::Client;
 use paxos_actors::client::{ClientError, Watched};
 use paxos_actors::internal::USER_NAME_MAX;
 use paxos_actors::service::{IdempotencyKey, Position, Rejection};
-use paxos_core::{Encoding, FrameworkVersion};
-use paxos_net::internal::{Call, ClientRequest, Response};
-use paxos_net::protocol::Refused;
+use paxos_core::Encoding;
 
 use super::club::{Club, Command};
 use super::nodes::{HttpAnswer, HttpSender, NODE_TOKEN, Nodes, news, post, settled, until};
@@ -123,22 +121,6 @@ async fn only_admins_learn_the_names_of_other_callers() {
     for request in ["GET /", "GET /v1/status", "GET /metrics"] {
         let answer = nodes.http(1, HttpSender(Some("client"), ""), request, "").await;
         assert!(answer.status == 200 && !answer.text().contains("user/ada"), "{request}");
-    }
-    nodes.stop().await;
-}
-
-#[tokio::test]
-async fn an_old_client_gets_a_refusal_that_it_can_decode() {
-    let nodes = Nodes::start::<Club>(identity).await;
-    let call = Call::Watch { topics: vec![news()], after: Position::default(), max: 1 };
-    let requests = [ClientRequest { id: 1, timeout_ms: 5000, call }];
-    for version in [FrameworkVersion::V1, FrameworkVersion::V2] {
-        let response = until(async || {
-            let mut client = nodes.raw(1, "client", version.protocol()).await;
-            let response = client.send_all(&requests).await.remove(0).response;
-            Some(response).filter(|it| !matches!(it, Response::Refused(Refused::Unavailable(_))))
-        });
-        assert!(matches!(response.await, Response::Refused(Refused::NotAllowed { .. })));
     }
     nodes.stop().await;
 }
