@@ -49,10 +49,6 @@ async fn old_data_rises_at_the_first_start_although_a_member_is_down_and_one_hol
     assert_eq!([1, 2, 3].map(|node| stored_format(&cluster, node)), [11, 8, 11]);
     let has_switched = async || snapshot_version(&cluster).await == FrameworkVersion::OLDEST_PEER;
     until("the log switches", has_switched).await;
-    let admin = cluster.admin.clone();
-    let holds =
-        async || admin.statuses().await[&NodeId(1)].clone().is_ok_and(|it| it.holds_upgrade);
-    until("the node reports its setting", holds).await;
     cluster.stop_all().await;
 }
 

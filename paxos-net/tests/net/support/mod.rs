@@ -346,7 +346,7 @@ impl World {
         let eve = Identity::client(CLUSTER, "eve").unwrap();
         let (client, connection) = self.dial(to, &eve, "paxos-client-json/1").await;
         let (mut send, mut receive) = connection.open_bi().await.unwrap();
-        send.write_all(&raw::frame(br#"{"version":13}"#)).await.unwrap();
+        send.write_all(&raw::frame(br#"{"version":16}"#)).await.unwrap();
         raw::read(&mut receive).await;
         (client, connection, send, receive)
     }
