@@ -298,6 +298,11 @@ class Cluster:
                 raise Failed(f"node {node} has lost its data and begun a new life; the end of its "
                              f"log:\n{self.log_tail(node)}")
 
+    def counter_values(self, *options: str) -> list[int]:
+        """The counter on redb also stores the argument of `on_restore`, which this leaves out."""
+        listed = self.run_json("list", *options, "--timeout", "60s")["counters"]
+        return [counter["value"] for counter in listed if counter["name"] != "first number"]
+
     def restarts(self, node: int) -> int:
         """How often the service of a node has failed without an end of its process."""
         return self.log(node).count("restarting in ")
