@@ -5,17 +5,18 @@
 //! | to | use |
 //! |---|---|
 //! | write a service | [`StateMachine`], [`Context`] and [`service`] |
-//! | keep its state in a database | [`DiskStateMachine`], [`OnDisk`] and [`database`] |
-//! | run a node within any async program | [`Node::builder`], [`NodeBuilder`] and [`NodeOf`] |
+//! | make a whole program of it | `paxos_app::main` |
+//! | test it | the crate `paxos-testkit` |
 //! | call a cluster | [`ClientOf`] and [`client`] |
+//! | add HTTP routes | `NodeBuilder::route` and the module `http`, of the default feature `http` |
+//! | keep its state in a database | the crates `paxos-kv` and `paxos-sqlite`, or [`DiskStateMachine`] |
+//! | run a node within any async program | [`Node::from_peers`], [`PeerConfig`], [`NodeBuilder`] and [`NodeOf`] |
 //! | change settings | [`config`] |
-//! | create a cluster, or change its members | [`node::bootstrap`] and [`node::ClusterAdmin`] |
+//! | create the files of a cluster, or change its members | [`node::bootstrap`] and [`node::ClusterAdmin`] |
 //! | work only on the leader, or choose a failure detector | [`election`] |
 //! | observe a node, or wrap its election role | [`driver`] |
 //!
-//! The crate `paxos-app` makes a whole program of a service, and `paxos-testkit` tests it. The
-//! default feature `http` adds the HTTP server of a node, and the module `http` for routes of your
-//! own.
+//! The README begins with a whole service. This embeds a node that has a cluster file:
 //!
 //! ```no_run
 //! use paxos_actors::node::bootstrap::{InitOptions, init};
