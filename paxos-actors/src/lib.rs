@@ -79,7 +79,7 @@
 //! reproducible.
 //!
 //! Invariant: a node never continues with some of its actors missing. If an actor stops
-//! unexpectedly or the log fails, [`Node::failed`] returns the reason. After a panic of its
+//! unexpectedly or the log fails, [`NodeHandle::failed`] returns the reason. After a panic of its
 //! service, a node can [restart itself](NodeBuilder::restart_after_panics).
 //!
 //! All this needs panics that unwind, which is Cargo's default in every profile. If the program

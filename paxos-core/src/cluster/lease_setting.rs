@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 /// The length that leaders ask for. Safety does not depend on their agreement about it: see
-/// [`roles::lease`](crate::roles::lease#changes-of-the-length).
+/// "Changes of the length" in `roles/lease.rs`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct LeaseSetting {
