@@ -120,12 +120,9 @@ async fn purge_expired_notes(client: ClientOf<Service>, _fence: u64) {
     }
 }
 
-fn sha256(token: &str) -> String {
-    HEXLOWER.encode(digest(&SHA256, token.as_bytes()).as_ref())
-}
-
 async fn tenant_of(login: &HttpLogin<'_>, client: ClientOf<Service>) -> LoginResult {
     let Some(token) = login.bearer_token() else { return Ok(None) };
+    let sha256 = |token: &str| HEXLOWER.encode(digest(&SHA256, token.as_bytes()).as_ref());
     let hash = sha256(token);
     let list = std::env::var("TENANT_TOKENS").unwrap_or_default();
     let mut pairs = list.split(',').filter_map(|pair| pair.split_once('='));
