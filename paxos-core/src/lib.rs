@@ -8,7 +8,7 @@
 //! |---|---|
 //! | write a service | [`StateMachine`] and [`Context`] |
 //! | choose how its types are stored | [`Encoding`] |
-//! | decide who may do what | [`Access`] and [`AccessContext`] |
+//! | control access | [`Access`] and [`AccessContext`] |
 //! | receive its events | [`Event`], [`TopicFilter`] and [`Position`] |
 //! | wrap another service | [`forward_state_machine!`] |
 //! | detect failures in your own way | [`Detector`] and [`ElectionOptions`] |

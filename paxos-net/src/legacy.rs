@@ -1,4 +1,4 @@
-//! What this program says to, and about, a release whose protocol it no longer speaks.
+//! The messages for nodes and clients that are too old to connect.
 
 use paxos_core::FrameworkVersion;
 

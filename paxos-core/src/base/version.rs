@@ -28,11 +28,11 @@ impl FrameworkVersion {
     pub const V4: Self = Self(4);
     /// The highest version that this program supports.
     pub const LATEST: Self = Self::V4;
-    /// The lowest version whose data this program opens without a migration. Every log that begins
+    /// The oldest data that this program opens without a migration. Every log that begins
     /// empty begins in it.
     #[doc(hidden)]
     pub const OLDEST_DATA: Self = Self::V1;
-    /// The lowest version whose nodes and clients can connect to this program.
+    /// Nodes and clients need at least this version to connect to this program.
     #[doc(hidden)]
     pub const OLDEST_PEER: Self = Self::V4;
 
@@ -52,7 +52,7 @@ impl FrameworkVersion {
         self.counted_from(4)
     }
 
-    /// The versions whose data this program opens, lowest first.
+    /// The versions of data that this program opens, lowest first.
     #[doc(hidden)]
     pub fn readable() -> impl Iterator<Item = Self> {
         (Self::OLDEST_DATA.0..=Self::LATEST.0).map(Self)

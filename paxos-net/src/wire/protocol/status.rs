@@ -122,7 +122,7 @@ pub struct NodeStatus {
     /// The findings that no other field shows. [`HealthFinding::of_node`] returns all.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub findings: Vec<HealthFinding>,
-    /// The peers whose last attempt to connect it has refused, with its reasons.
+    /// The peers that it refused at their last attempt to connect, with its reasons.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub refuses: BTreeMap<NodeId, String>,
     /// Its own life.
