@@ -13,6 +13,12 @@ from typing import Any, Generic, TypeVar
 
 from .lock import ANSWER_TIME
 
+# A call takes five turns of the loop, and those of uvloop cost less.
+if sys.platform == "win32":
+    from asyncio import new_event_loop
+else:
+    from uvloop import new_event_loop
+
 T = TypeVar("T")
 
 CLEANUP_MAX = 2 * ANSWER_TIME + 1
@@ -110,10 +116,12 @@ class Job(Generic[T]):
 
 def start_loop() -> asyncio.AbstractEventLoop:
     started: Future[asyncio.AbstractEventLoop] = Future()
+    starter = threading.get_native_id()
 
     def serve() -> None:
         try:
-            loop = new_loop()
+            # Under gevent, this thread is a greenlet of the thread that has started it.
+            loop = loop_of_greenlet() if threading.get_native_id() == starter else new_event_loop()
             loop.call_soon(started.set_result, loop)
             loop.run_forever()
         except Exception as error:
@@ -123,11 +131,9 @@ def start_loop() -> asyncio.AbstractEventLoop:
     return started.result()
 
 
-def new_loop() -> asyncio.AbstractEventLoop:
-    """Under gevent, its thread is a greenlet, which lives on in the child of a fork. There it must
-    stop without any cleanup, because it shares its sockets with the parent."""
-    if sys.platform == "win32":
-        return asyncio.new_event_loop()
+def loop_of_greenlet() -> asyncio.AbstractEventLoop:
+    """uvloop would block all other greenlets. A greenlet also lives on in the child of a fork.
+    There it must stop without any cleanup, because it shares its sockets with the parent."""
     process = os.getpid()
 
     # gevent may replace the base class after the import of this module.
