@@ -122,6 +122,25 @@ def check_surplus_answer(_, driver):
         expect([client.call("command", number) for number in (1, 2, 3)], [1, 2, 3])
 
 
+def check_endless_answers(_, driver):
+    """A watch has no timeout, so it must leave a server that never ends its head or its error."""
+    for start in (b"HTTP/1.1 200 OK\r\nendless: ", b"HTTP/1.1 503 Busy\r\n\r\n"):
+        sent_all = []
+
+        def script(exchange, start=start, sent_all=sent_all):
+            exchange.wfile.write(start)
+            for _ in range(1000):
+                exchange.wfile.write(b"x" * 65_536)
+            sent_all.append(start)
+
+        with StandIn(script) as node:
+            client = driver.connect(node.url)
+            client.stream("watch", topic="a")
+            until("the watch tries again", lambda node=node: len(node.requests) > 1)
+            client.call("close")
+        expect(sent_all, [])
+
+
 def pieces(whole, cuts, chance):
     places = sorted({0, len(whole), *(chance.randrange(len(whole) + 1) for _ in range(cuts))})
     return [whole[start:end] for start, end in pairwise(places)]
@@ -224,5 +243,5 @@ def check_damaged_lists(driver, file):
 
 
 CHECKS = [check_addresses, check_equal_bytes, check_repeats, check_retry_after,
-          check_forms_of_answers, check_surplus_answer, check_streams, check_fast_stream,
-          check_revoked_node]
+          check_forms_of_answers, check_surplus_answer, check_endless_answers, check_streams,
+          check_fast_stream, check_revoked_node]

@@ -18,6 +18,7 @@ ANSWERS = {
     "suspects": (500, {"v": 1, "error": "two deaths", "code": "suspected"}),
     "proxy denies": (403, "forbidden"),
     "proxy loses": (502, "bad gateway"),
+    "proxy without node": (502, "bad gateway"),
     "proxy gives up": (504, "gateway timeout"),
     "other server": (200, {"status": "ok"}),
     "key reused": (422, {"v": 1, "error": "other bytes", "code": "key_reused"}),
@@ -50,6 +51,7 @@ CASES = [
     ("command", ["dies", "gateway denies"], "OutcomeUnknown", []),
     ("query", ["proxy gives up", "dies", "ok"], "Unavailable", [2]),
     ("query", ["proxy loses", "proxy loses", "ok"], "Suspected", [2]),
+    ("query", ["proxy without node", "proxy without node", "ok"], 7, [1]),
     ("query", ["dies", "dies", "ok"], "Suspected", [2]),
     ("query", ["suspects", "ok"], "Suspected", [1]),
     ("query", ["down", "down", "dies", "no quorum", "ok"], 7, []),
@@ -62,9 +64,9 @@ def behave(exchange, behaviour):
     exchange.close_connection = True
     if behaviour == "paused" or (behaviour == "hangs" and exchange.command == "POST"):
         exchange.hang()
-    elif exchange.path == "/livez":
+    elif exchange.path == "/livez" and behaviour != "proxy without node":
         exchange.answer(200, {"status": "ok"}, [("Connection", "close")])
-    elif exchange.command == "GET":
+    elif exchange.command == "GET" and exchange.path != "/livez":
         exchange.answer(404, {"v": 1, "error": "there is no stream"}, [("Connection", "close")])
     elif behaviour != "dies":
         # On a slow machine, the timeout could cut a repeat off, whose outcome is then unknown.

@@ -77,6 +77,29 @@ PYTHON = {
             assert lock_state("anyio")["holding"] == 0
         asyncio.run(main())
     """,
+    "no answer stays in memory": """
+        import gc, tracemalloc
+        gc.disable()
+        client, text = Client(os.environ["STAND_IN"]), "x" * 4_000_000
+        tracemalloc.start()
+        client.command(text)
+        client.close()
+        parsed = tracemalloc.Filter(True, "*/responses.py")
+        traces = tracemalloc.take_snapshot().filter_traces([parsed]).traces
+        assert sum(trace.size for trace in traces) < 1_000_000
+    """,
+    "no thread for a lookup": """
+        import _thread
+        client = Client(COUNTER.replace("127.0.0.1", "localhost"))
+        client.counter("threads").get()
+        def refuse(*_):
+            raise RuntimeError("can't start new thread")
+        _thread.start_new_thread = refuse
+        # A watch always opens a new connection.
+        slot = client.counter("threads").read().slot
+        client.counter("threads").incr()
+        assert next(client.watch("threads", after=slot)).event == 1
+    """,
     "gevent": """
         import gevent
         counters = [Client(COUNTER).counter("gevent") for _ in range(2)]
@@ -166,6 +189,27 @@ NODE = {
         require("lossless-json").parse = assert.fail;
         const { answer, slot } = await new Client(STAND_IN).read(null);
         assert.deepEqual([answer, slot], [":12345678901234567890", Number.MAX_SAFE_INTEGER]);
+    """,
+    "no token in a log": """
+        import { inspect } from "node:util";
+        const client = new Client(STAND_IN, { token: "hunter2" });
+        await client.command(null);
+        assert.doesNotMatch(inspect(client, { depth: Infinity }), /hunter2/);
+    """,
+    "no variable turns the check of certificates off": """
+        import { execSync } from "node:child_process";
+        import { createServer } from "node:https";
+        import { once } from "node:events";
+        const make = "openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=other -keyout -";
+        const pem = execSync(make, { stdio: "pipe" });
+        const server = createServer({ key: pem, cert: pem }, assert.fail).listen(0, "127.0.0.1");
+        await once(server, "listening");
+        process.removeAllListeners("warning");
+        process.env.NODE_TLS_REJECT_UNAUTHORIZED = "0";
+        const url = `https://127.0.0.1:${server.address().port}`;
+        const client = new Client(url, { token: "hunter2", timeoutMs: 2000 });
+        await assert.rejects(client.command(null), { name: "Unavailable" });
+        server.close();
     """,
     "licences": """
         import { readFileSync } from "node:fs";

@@ -90,6 +90,20 @@ def check_burst(place, driver):
         expect({command.result(PATIENCE) for command in commands}, {7})
 
 
+def check_overload(_, driver):
+    """A call whose turn comes too late is not sent: its timeout would only cut it off."""
+    with Gate("/v1/command") as node:
+        client = driver.connect(node.url, timeout=PATIENCE)
+        first = [client.begin("command", [number], {})[0] for number in range(256)]
+        until("the first commands arrive", lambda: len(set(node.keys("/v1/command"))) == 256)
+        late = client.begin("command", ["late"], {"timeout": 8})[0]
+        expect(client.error("command", None, timeout=4.5).name, "Unavailable")
+        node.open()
+        expect({command.result(PATIENCE) for command in first}, {7})
+        expect(getattr(late.exception(PATIENCE), "name", "an answer"), "Unavailable")
+        expect(len(set(node.keys("/v1/command"))), 256)
+
+
 def check_requests_of_waiters(place, driver):
     """Within this ttl, only an event can tell a waiter that its turn has come."""
     relay = Relay(place.lock.http[1])
@@ -174,5 +188,6 @@ def check_suspension(place, driver):
         expect(held.exception(PATIENCE).name, "LockLost")
 
 
-CHECKS = [check_end_of_a_block, check_busy_pools, check_burst, check_requests_of_waiters,
-          check_close_with_locks, check_close_with_calls, check_one_address, check_suspension]
+CHECKS = [check_end_of_a_block, check_busy_pools, check_burst, check_overload,
+          check_requests_of_waiters, check_close_with_locks, check_close_with_calls,
+          check_one_address, check_suspension]

@@ -1,6 +1,6 @@
 import type { Connection } from "./connection.js";
 import { type Outcome, failureOf, outcomeOf } from "./failures.js";
-import { type Address, type Nodes, type Request, headOf } from "./nodes.js";
+import type { Address, Nodes, Request } from "./nodes.js";
 
 /** One request on one connection. */
 export class Attempt {
@@ -22,7 +22,7 @@ export class Attempt {
   }
 
   send({ method, path, body, key, field }: Request): void {
-    let text = headOf(this.address, method, path);
+    let text = this.address.head(method, path);
     if (key !== undefined) text += `idempotency-key: ${key}\r\n`;
     if (body !== undefined) {
       text += `content-type: application/json\r\ncontent-length: ${Buffer.byteLength(body)}\r\n`;
@@ -38,8 +38,12 @@ export class Attempt {
     const giveUp = (): void => this.connection.close(new Error("no answer in time"));
     this.#isProbing = true;
     this.#probeTimer = setTimeout(giveUp, milliseconds);
-    this.connection.send(`${headOf(this.address, "GET", "/livez")}\r\n`, (response, error) => {
+    this.connection.send(`${this.address.head("GET", "/livez")}\r\n`, (response, error) => {
       if (error) return this.#end(failureOf(error, false));
+      if ([502, 504].includes(response.status)) {
+        this.connection.close();
+        return this.#end(failureOf(new Error(`status ${response.status} for a probe`), false));
+      }
       if (!response.isComplete) return;
       clearTimeout(this.#probeTimer);
       this.#isProbing = false;

@@ -39,7 +39,9 @@ export class Call<T> {
   #signal?: AbortSignal;
   #nextAt = 0;
   #deadline = 0;
-  #lastRepeatAt = 0;
+  #timeout = 0;
+  /** When the first attempt began. */
+  #began = 0;
   /** A call always has an alarm, so that `close` can reach it. */
   #alarm?: Tick;
   #alarmPlace = 0;
@@ -56,7 +58,7 @@ export class Call<T> {
   run(timeout: number, signal?: AbortSignal): Promise<T> {
     this.#signal = signal;
     this.#deadline = performance.now() + timeout;
-    this.#lastRepeatAt = this.#deadline - Math.min(timeout * LAST_PART, this.patience);
+    this.#timeout = timeout;
     return new Promise((resolve, reject: (error: Error) => void) => {
       const onEvent = (): void => {
         if (!this.#onEvent) return;
@@ -122,7 +124,9 @@ export class Call<T> {
     this.#onEvent = undefined;
     this.#alarm?.remove(this.#alarmPlace);
     for (const attempt of this.#open) attempt.stop();
-    if (this.#turn) this.nodes.turns.end(this.#turn);
+    if (!this.#turn) return;
+    if (this.#latest) this.nodes.turnMs = performance.now() - this.#began;
+    this.nodes.turns.end(this.#turn);
   }
 
   #isClosed(): boolean {
@@ -132,6 +136,8 @@ export class Call<T> {
   /** Returns when to try that again. */
   #beginIfPossible(now: number, onEnd: () => void): number {
     if (!this.#latest) {
+      if (this.#isTooLateToBegin(now)) this.#giveUp();
+      this.#began = now;
       this.#begin(this.nodes.preferred, now, onEnd);
       return now + this.patience;
     }
@@ -150,9 +156,18 @@ export class Call<T> {
     return nextAt;
   }
 
+  /**
+   * Under lasting overload, each turn comes just before the deadline of its call. If those calls
+   * were sent, none would succeed, and all outcomes would be unknown.
+   */
+  #isTooLateToBegin(now: number): boolean {
+    return this.#deadline - now < Math.min(2 * this.nodes.turnMs, this.#timeout / 2);
+  }
+
   /** The deadline would cut the attempt off, and turn a certain "no effect" into "unknown". */
   #isTooLateToRepeat(now: number): boolean {
-    return now > this.#lastRepeatAt && this.request.key !== undefined && !this.#isOutcomeOpen();
+    const isLate = this.#deadline - now < Math.min(this.#timeout * LAST_PART, this.patience);
+    return isLate && this.request.key !== undefined && !this.#isOutcomeOpen();
   }
 
   #hasRoomAt(address: Address): boolean {

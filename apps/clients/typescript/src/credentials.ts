@@ -8,7 +8,10 @@ import { Revocations } from "./revocations.js";
 
 const LINE_PREFIX = "paxos1.";
 
-export type TlsOptions = Pick<ConnectionOptions, "secureContext" | "checkServerIdentity">;
+export type TlsOptions = Pick<
+  ConnectionOptions,
+  "secureContext" | "checkServerIdentity" | "rejectUnauthorized"
+>;
 
 interface TlsFiles {
   ca?: string[];
@@ -25,6 +28,8 @@ export function tlsOptions(credential?: string, ca?: string): TlsOptions {
   const revocations = new Revocations(files.ca?.join("") ?? "");
   return {
     secureContext: createSecureContext(files),
+    // Programs set NODE_TLS_REJECT_UNAUTHORIZED for some other host.
+    rejectUnauthorized: true,
     checkServerIdentity: (host, certificate) =>
       revocations.concern(certificate as DetailedPeerCertificate)
         ? new Error("the certificate of the node is revoked")

@@ -31,10 +31,8 @@ export interface Request {
 export interface Address {
   url: string;
   endpoint: Endpoint;
-  /** The path before `/v1`. A request adds its own as text: a URL would resolve a name `..`. */
-  prefix: string;
-  /** The lines that each request has in its head. */
-  headers: string;
+  /** The first lines of a request. A field with the token would reach each log of the client. */
+  head: (method: string, path: string) => string;
   /** The last one was used last. */
   idle: Connection[];
 }
@@ -49,6 +47,8 @@ export class Nodes {
   /** `close` waits for these, so that the process leaves no session of a lock behind. */
   readonly departures = new Set<Promise<void>>();
   isClosed = false;
+  /** How long the last call took, from its first attempt on. */
+  turnMs = 0;
   /** The node that has answered last. */
   preferred: Address;
 
@@ -74,11 +74,13 @@ export class Nodes {
     const distinct = new Set(parsed.map((url) => url.href.replace(/\/+$/, "")));
     this.addresses = [...distinct].map((text) => {
       const url = new URL(text);
+      // A request adds its path as text: a URL would resolve a name `..`.
+      const prefix = text.slice(url.origin.length);
+      const headers = `host: ${url.host}\r\n${authorization}`;
       return {
         url: text,
         endpoint: { ...endpointOf(url, tls), lookup, autoSelectFamily: true },
-        prefix: text.slice(url.origin.length),
-        headers: `host: ${url.host}\r\n${authorization}`,
+        head: (method, path) => `${method} ${prefix}${path} HTTP/1.1\r\n${headers}`,
         idle: [],
       };
     });
@@ -134,11 +136,6 @@ export class Nodes {
     // Under a steady load, no call reaches the oldest ones.
     if (address.idle[0]?.isClosed) address.idle.shift();
   }
-}
-
-/** The first lines of a request. */
-export function headOf({ prefix, headers }: Address, method: string, path: string): string {
-  return `${method} ${prefix}${path} HTTP/1.1\r\n${headers}`;
 }
 
 /** A name as one part of a path, as the Python client writes it. A proxy might resolve `..`. */

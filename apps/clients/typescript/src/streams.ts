@@ -3,7 +3,7 @@ import type { Connection } from "./connection.js";
 import { Rejected } from "./errors.js";
 import { type Block, EventParser } from "./events.js";
 import { type Failure, failureOf, outcomeOf } from "./failures.js";
-import { type Address, type Nodes, headOf } from "./nodes.js";
+import type { Address, Nodes } from "./nodes.js";
 import type { Response } from "./responses.js";
 import { type Lagged, decode } from "./values.js";
 import { Wakeup, onAbort } from "./waits.js";
@@ -48,7 +48,7 @@ export async function* follow<Body, Item>(
     for (let turn = addresses.indexOf(nodes.preferred); !isOver(); turn++) {
       const address = addresses[turn % addresses.length] as Address;
       const resume = headerLine("cluster-id", cluster) + headerLine("last-event-id", lastId);
-      const request = `${headOf(address, "GET", path)}${resume}\r\n`;
+      const request = `${address.head("GET", path)}${resume}\r\n`;
       stream = new Stream(nodes.newConnection(address), request);
       let count = 0;
       reading: for (let blocks; (blocks = await stream.nextBlocks()); ) {
@@ -108,8 +108,10 @@ class Stream {
       const isStream = response.status === 200;
       if (error) this.failure = failureOf(error, true);
       else if (response.isComplete && !isStream) this.failure = outcomeOf(response, "") as Failure;
+      const isLong = response.text.length > UNREAD_MAX;
       if (error || response.isComplete) this.#hasEnded = true;
-      else if (isStream && response.text.length > UNREAD_MAX) connection.pause();
+      else if (isLong && isStream) connection.pause();
+      else if (isLong) connection.close(new Error(`status ${response.status} with a long text`));
       this.#wakeup.set();
     });
   }

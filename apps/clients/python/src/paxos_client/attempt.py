@@ -59,9 +59,13 @@ class Attempt:
         self.probe_timer = timer
 
         def on_response(error: Exception | None) -> None:
+            response = self.connection.response
             if error:
                 self.on_response(error)
-            elif self.connection.response.is_complete:
+            elif response.status in (502, 504):
+                self.connection.close()
+                self.on_response(ConnectionError(f"status {response.status} for a probe"))
+            elif response.is_complete:
                 timer.cancel()
                 self.probe_timer = None
                 if not self.connection.is_usable():
@@ -75,6 +79,8 @@ class Attempt:
         """Nothing is sent after this. The pool gets the connection, unless that is still busy."""
         if self.probe_timer:
             self.probe_timer.cancel()
+        # A response and its parser refer to each other, so Python would free the body late.
+        self.connection.response.body.clear()
         if pool and self.outcome:
             pool.keep(self.address, self.connection)
         else:

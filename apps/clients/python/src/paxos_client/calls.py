@@ -49,6 +49,8 @@ class Call:
         self.next_at = 0.0
         self.timeout = 0.0
         self.deadline = 0.0
+        self.began = 0.0
+        """When the first attempt began."""
 
     async def run(self, timeout: float) -> Any:
         """Returns the JSON of the answer."""
@@ -68,6 +70,8 @@ class Call:
             if self.open:
                 self.stop_attempts()
             if not self.request.is_urgent:
+                if self.latest:
+                    self.pool.turn_seconds = self.pool.loop.time() - self.began
                 self.pool.turns.end(step)
 
     def step(self) -> None:
@@ -118,6 +122,9 @@ class Call:
         """Returns when to try that again."""
         next_at = now + self.patience
         if not self.latest:
+            if self.is_too_late_to_begin(now):
+                raise self.unanswered()
+            self.began = now
             self.begin(self.nodes.preferred, now)
             return next_at
         for address in self.nodes.after(self.latest):
@@ -129,6 +136,11 @@ class Call:
                 return now + self.patience
             next_at = min(next_at, not_before)
         return next_at
+
+    def is_too_late_to_begin(self, now: float) -> bool:
+        """Under lasting overload, each turn comes just before the deadline of its call. If those
+        calls were sent, none would succeed, and all outcomes would be unknown."""
+        return self.deadline - now < min(2 * self.pool.turn_seconds, self.timeout / 2)
 
     def is_too_late_to_repeat(self, now: float) -> bool:
         """The deadline would cut the attempt off, and turn a certain "no effect" into "unknown"."""

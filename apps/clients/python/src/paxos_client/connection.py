@@ -57,7 +57,8 @@ class Connection(asyncio.BufferedProtocol):
         self.listener: Listener | None = None
         self.is_closed = False
         self.idle_since = 0.0
-        self.connecting = names.loop.create_task(self.connect(address, names))
+        # `create_task` may start the task at once, and a failure would then precede the listener.
+        self.connecting = asyncio.Task(self.connect(address, names), loop=names.loop)
 
     def is_usable(self) -> bool:
         """It asks the clock, because a blocked event loop delays the news of a close."""

@@ -27,8 +27,13 @@ class Names:
             return [(family, socket.SOCK_STREAM, socket.IPPROTO_TCP, "", (host, port))]
         name = (host, port)
         if (lookup := self.pending.get(name)) is None:
-            # `Thread.start` would block the loop until the thread runs.
-            _thread.start_new_thread(self.look_up, (name,))
+            try:
+                # `Thread.start` would block the loop until the thread runs.
+                _thread.start_new_thread(self.look_up, (name,))
+            except RuntimeError:
+                if name in self.known:
+                    return self.known[name]
+                raise
             lookup = self.pending[name] = self.loop.create_future()
         await asyncio.wait([lookup], timeout=LOOKUP_SECONDS if name in self.known else None)
         if name not in self.known and (error := lookup.result()):

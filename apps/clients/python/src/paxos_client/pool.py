@@ -24,6 +24,8 @@ class Pool:
         self.connecting: set[asyncio.Task[None]] = set()
         self.alarms = Alarms(self.loop)
         self.turns = Turns(CALLS_MAX)
+        self.turn_seconds = 0.0
+        """How long the last call took, from its first attempt on."""
         self.on_close: Listeners = set()
         self.departures: set[asyncio.Future[None]] = set()
         """`close` waits for these, so that the process leaves no session of a lock behind."""

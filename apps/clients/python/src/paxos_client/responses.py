@@ -2,6 +2,8 @@
 
 import httptools
 
+HEAD_MAX = 65_536
+
 
 class Response:
     """The current response. httptools calls the attributes whose names begin with `on_`."""
@@ -10,6 +12,7 @@ class Response:
         self.status = 0
         """It is 0 until the head is complete."""
         self.headers: dict[bytes, bytes] = {}
+        self.head_bytes = 0
         self.body = bytearray()
         """The body so far. The reader of a stream removes what it has used."""
         self.is_complete = False
@@ -26,6 +29,7 @@ class Response:
     def expect_next(self) -> None:
         self.status = 0
         self.headers.clear()
+        self.head_bytes = 0
         self.body.clear()
         self.is_complete = False
 
@@ -37,6 +41,10 @@ class Response:
             self.keeps_connection = False
             if not self.is_complete:
                 raise ValueError(f"the answer is no valid HTTP/1.1: {error}") from None
+        if not self.status:
+            self.head_bytes += len(data)
+            if self.head_bytes > HEAD_MAX:
+                raise ValueError(f"the head of the answer has more than {HEAD_MAX} bytes")
 
     def read_end(self) -> None:
         """The server has closed the connection in order, which ends a body without a length."""

@@ -157,6 +157,9 @@ class Download:
     def on_response(self, error: Exception | None) -> None:
         self.error = error
         response = self.connection.response
-        if response.status == 200 and len(response.body) > UNREAD_MAX:
-            self.connection.pause()
+        if len(response.body) > UNREAD_MAX:
+            if response.status == 200:
+                self.connection.pause()
+            else:
+                self.connection.close(ValueError(f"status {response.status} with a long text"))
         self.changed.set()
