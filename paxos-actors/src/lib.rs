@@ -123,8 +123,8 @@ pub use paxos_net::{Client, ClientOf};
 pub mod service {
     #[doc(no_inline)]
     pub use paxos_core::{
-        EncodingError, Event, IdempotencyKey, Position, Rejection, RestoreError, SessionId,
-        SessionLimits, Slot,
+        EncodingError, Event, FrameworkVersion, IdempotencyKey, Position, Rejection, RestoreError,
+        SessionId, SessionLimits, Slot, service::batch::COMMAND_MAX,
     };
 
     #[doc(no_inline)]
@@ -133,8 +133,9 @@ pub mod service {
 
 /// What a program needs to call a cluster with a [`ClientOf`].
 pub mod client {
+    pub use crate::runtime::system::uptime;
     #[doc(no_inline)]
-    pub use paxos_core::{KeyLimits, KeyLimitsChange, KeyUsage, ReadLevel, TopicFilter};
+    pub use paxos_core::{KeyLimits, KeyLimitsChange, KeyUsage, Member, ReadLevel, TopicFilter};
     #[doc(no_inline)]
     pub use paxos_net::{
         CertsError, ClientConfig, ClientError, ClusterSecret, CongestionControl, Credentials,

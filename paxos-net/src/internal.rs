@@ -42,7 +42,7 @@ pub use crate::pki::secret::derive_authority;
 #[cfg(feature = "secret")]
 pub use crate::pki::secret_authority::SecretAuthority;
 pub use crate::pki::validity::{ExpiryWarning, Validity};
-pub use crate::pki::variables::{SECRET_VARIABLES, VARIABLE_NAMES};
+pub use crate::pki::variables::VARIABLE_NAMES;
 pub use crate::transport::busy_port::retry_while_in_use;
 pub use crate::transport::dial::DialError;
 pub use crate::transport::https::{HttpsCertificate, HttpsClient};

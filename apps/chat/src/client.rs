@@ -2,8 +2,8 @@
 
 use std::time::{Duration, SystemTime};
 
-use paxos_actors::client::ReadLevel;
-use paxos_net::{Client, ClientError, Read};
+use paxos_actors::Client;
+use paxos_actors::client::{ClientError, Read, ReadLevel};
 
 use crate::machine::{Answer, ChatCommand, ChatError, ChatService, MessageIds, Query, RoomSummary};
 use crate::member_lists::{WHOLE_LIST, list_name};

@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use paxos_actors::client::ReadLevel;
-use paxos_core::{Member, NodeId, Slot};
-use paxos_net::{Client, ClientConfig, ClientError};
+use paxos_actors::client::{ClientConfig, ClientError, Member, ReadLevel};
+use paxos_actors::service::Slot;
+use paxos_actors::{Client, NodeId};
 use serde::Serialize;
 use tokio::task::JoinSet;
 

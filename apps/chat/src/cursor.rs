@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use paxos_core::Slot;
+use paxos_actors::service::Slot;
 use thiserror::Error;
 
 use crate::message::{CHAIN_BEGINS, ChatMessage, RESTORED_ID_MIN};

@@ -4,10 +4,11 @@ use std::collections::VecDeque;
 use std::pin::pin;
 use std::time::Duration;
 
-use paxos_actors::client::ReadLevel;
-use paxos_actors::service::Position;
-use paxos_core::Slot;
-use paxos_net::{Client, ClientConfig, ClientError, Read, ReadSource, Watched, Watcher};
+use paxos_actors::Client;
+use paxos_actors::client::{
+    ClientConfig, ClientError, Read, ReadLevel, ReadSource, Watched, Watcher,
+};
+use paxos_actors::service::{Position, Slot};
 use tokio::time::sleep;
 
 use crate::client::history;

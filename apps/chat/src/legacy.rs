@@ -1,8 +1,9 @@
 //! Old data: the rules of old slots, and the commands and replies of release 24bdc03. The state of
 //! that release has today's encoding.
 
+use paxos_actors::Context;
+use paxos_actors::service::FrameworkVersion;
 use paxos_actors::service::migrated::{StoredPart, convert};
-use paxos_core::{Context, FrameworkVersion};
 use serde::Deserialize;
 
 use crate::machine::{ChatCommand, ChatError, MessageIds};

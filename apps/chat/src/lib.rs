@@ -20,8 +20,6 @@ pub mod follower;
 mod legacy;
 mod limits;
 #[doc(hidden)]
-pub mod load;
-#[doc(hidden)]
 pub mod machine;
 mod member_lists;
 #[doc(hidden)]

@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use paxos_actors::client::TopicFilter;
 use paxos_actors::service::migrated::StoredPart;
-use paxos_core::{Access, AccessContext, Context, NodeId, StateMachine, Time};
+use paxos_actors::{Access, AccessContext, Context, NodeId, StateMachine, Time};
 use serde::{Deserialize, Serialize, Serializer};
 use thiserror::Error;
 

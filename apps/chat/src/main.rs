@@ -8,8 +8,8 @@ use std::process::ExitCode;
 use clap::Subcommand;
 use paxos_actors::driver::gateway::GatewayOptions;
 use paxos_actors::node::bootstrap::Preset;
+use paxos_actors::service::COMMAND_MAX;
 use paxos_app::Program;
-use paxos_core::service::batch::COMMAND_MAX;
 
 use chat::ChatService;
 

@@ -2,9 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use paxos_core::AccessContext;
-use paxos_core::internal::ClusterId;
-use paxos_net::internal::Identity;
+use paxos_actors::AccessContext;
+use paxos_actors::client::Credentials;
 
 /// Maximum number of members of a room.
 pub const MEMBERS_MAX: usize = 500;
@@ -61,8 +60,7 @@ pub fn parse_member(name: &str) -> Result<String, String> {
 /// A message that says what is valid.
 pub fn check_invited(identity: &str) -> Result<(), String> {
     match identity.split_once('/') {
-        Some(("client" | "admin", name)) => Identity::client(ClusterId(0), name)
-            .map(drop)
+        Some(("client" | "admin", name)) => Credentials::check_name(name)
             .map_err(|error| format!("no certificate can have that name: {error}")),
         Some(("peer", node)) if node.starts_with(['0', '+']) || node.parse::<u64>().is_err() => {
             Err("the name of a peer is the number of a node".to_owned())

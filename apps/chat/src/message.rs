@@ -1,6 +1,6 @@
 //! A message, and the hash chain that links it to earlier messages.
 
-use paxos_core::NodeId;
+use paxos_actors::NodeId;
 use serde::{Deserialize, Serialize};
 
 use crate::limits::AUTHOR_MAX;
@@ -11,7 +11,7 @@ pub const TEXT_MAX: usize = 4096;
 /// Estimated size of a message without its text and author, in bytes.
 const OVERHEAD: u64 = 64;
 
-/// No restored cluster continues below this id: see [`paxos_core::StateMachine::on_restore`].
+/// No restored cluster continues below this id: see [`paxos_actors::StateMachine::on_restore`].
 pub(crate) const RESTORED_ID_MIN: u64 = 1_000_000_000_000_000;
 
 /// The initial hash of every room: the offset basis of 64-bit FNV-1a.

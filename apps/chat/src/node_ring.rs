@@ -2,8 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use paxos_core::{NodeId, Slot};
-use paxos_net::{ClientConfig, ClientError};
+use paxos_actors::NodeId;
+use paxos_actors::client::{ClientConfig, ClientError};
+use paxos_actors::service::Slot;
 
 /// The members of a cluster, and the current one. A member has two places in the ring if the
 /// configuration has another address for it than the cluster: it may have moved, or this host may

@@ -4,11 +4,12 @@ use std::collections::VecDeque;
 
 use actix_web::HttpResponse;
 use actix_web::web::{Path, ServiceConfig, delete, get, post};
-use paxos_actors::client::ReadLevel;
+use paxos_actors::Client;
+use paxos_actors::client::{ClientError, ReadLevel, Watched, Watcher};
 use paxos_actors::http::{
     Arguments, HttpCaller, HttpError, ReadParameter, Routes, ServerEvent, answer, answer_from,
 };
-use paxos_net::{Client, ClientError, Watched, Watcher};
+use paxos_actors::service::Slot;
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, OpenApi, ToSchema};
 
@@ -284,7 +285,7 @@ async fn messages(
         None => read(query.read).await?.answer.last,
     };
     let client = caller.client().clone();
-    let watcher = watch(&client, &room, paxos_core::Slot(0));
+    let watcher = watch(&client, &room, Slot(0));
     // A stream begins with the id of `after`, which may be that of a future message.
     let received = last_event.filter(|id| Some(*id) != query.after);
     let cursor = received.map_or(Cursor::before(after.saturating_add(1)), Cursor::after);

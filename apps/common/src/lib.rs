@@ -25,7 +25,7 @@
 //! |---|---|
 //! | get the whole program | [`main`] |
 //! | add routes, tasks or subcommands | [`program()`] and [`Program`] |
-//! | call the cluster from a subcommand | [`options`] |
+//! | call the cluster from a subcommand | [`options`] and [`block_on`] |
 //! | print its result as text or JSON | [`output`] |
 //! | end with an exit code | [`exit`] |
 //!
@@ -36,30 +36,31 @@
 //! | `cli/` | options, output, logs, exit codes and signals |
 //! | `local_cluster/` | a cluster of child processes |
 //! | `subcommands/` | the commands of every program |
-//! | `demo/` | the steps that all demos share, and a demo that its user controls |
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
 mod cli;
-mod demo;
 #[doc(hidden)]
 pub mod internal;
 mod local_cluster;
 mod program;
 mod subcommands;
 
+pub use crate::cli::app::block_on;
 pub use crate::program::{Program, main, program};
 
-/// Exit codes, and errors that have one.
+/// Exit codes, errors that have one, and the signals that end a program.
 pub mod exit {
     pub use crate::cli::exit::{Exit, Fault};
+    pub use crate::cli::signals::Signals;
 }
 
 /// The options with which a subcommand reaches a cluster.
 pub mod options {
-    pub use crate::cli::options::{Common, ReadOption};
+    pub use crate::cli::options::{Common, ReadOption, parse_seconds};
 }
 
 /// Results on stdout, as text or JSON.
 pub mod output {
+    pub use crate::cli::escape::is_unsafe;
     pub use crate::cli::output::{Output, OutputFormat};
 }

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 
 use paxos_actors::service::migrated::StoredPart;
-use paxos_core::{Context, StateMachine};
+use paxos_actors::{Context, StateMachine};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 

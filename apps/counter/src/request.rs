@@ -4,11 +4,11 @@ use std::fmt;
 use std::str::FromStr;
 
 use clap::Args;
+use paxos_actors::ClientOf;
+use paxos_actors::client::ClientError;
 use paxos_actors::service::SessionId;
 use paxos_app::exit::{Exit, Fault};
-use paxos_app::internal::with_stuck_service;
 use paxos_app::options::Common;
-use paxos_net::ClientError;
 
 use counter::{CounterCommand, CounterError, CounterService};
 
@@ -57,32 +57,30 @@ impl RequestOption {
     ///
     /// # Errors
     /// Client errors. If the outcome is unknown, the error contains the command line to repeat.
-    pub async fn execute(
+    pub fn execute(
         &self,
         common: &Common,
         command: &CounterCommand,
     ) -> anyhow::Result<Result<u64, CounterError>> {
-        let client = common.client()?.typed::<CounterService>()?;
-        let result = match self.request_id {
-            None => client.execute(command).await,
-            Some(id) => client.execute_in(id.session, id.sequence, command).await,
+        let execute = async |client: &ClientOf<CounterService>| match self.request_id {
+            None => Ok(client.execute(command).await?),
+            Some(id) => Ok(client.execute_in(id.session, id.sequence, command).await?),
         };
-        // After other failures, the timeout may have elapsed, so there is no time left to close.
-        if matches!(result, Ok(_) | Err(ClientError::ReplyLost(_))) {
-            client.close().await;
-        }
-        let describe = |error| match error {
-            ClientError::Unknown { session, sequence, why } => {
-                let arguments: Vec<_> = std::env::args().collect();
-                unknown(&why, RequestId { session, sequence }, &arguments).into()
-            }
-            error => error.into(),
-        };
-        match result {
-            Ok(reply) => Ok(reply),
-            Err(error) => Err(with_stuck_service(&client, error, describe).await),
-        }
+        common.with_typed_client(execute).map_err(with_line_to_repeat)
     }
+}
+
+/// If the outcome is unknown, replaces the advice of the library by a command line.
+fn with_line_to_repeat(error: anyhow::Error) -> anyhow::Error {
+    let Some(ClientError::Unknown { session, sequence, why }) = error.downcast_ref() else {
+        return error;
+    };
+    let arguments: Vec<_> = std::env::args().collect();
+    let id = RequestId { session: *session, sequence: *sequence };
+    let fault = anyhow::Error::from(unknown(why, id, &arguments));
+    // The nodes may have named the cause, such as a stuck service.
+    let names_cause = error.chain().count() > 1;
+    if names_cause { fault.context(error.to_string()) } else { fault }
 }
 
 fn unknown(why: &str, id: RequestId, arguments: &[String]) -> Fault {

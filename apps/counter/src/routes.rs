@@ -2,10 +2,10 @@
 
 use actix_web::HttpResponse;
 use actix_web::web::{Path, ServiceConfig, delete, get, post, put};
-use paxos_actors::client::{ReadLevel, TopicFilter};
+use load::demo::is_node_of_demo;
+use paxos_actors::ClientOf;
+use paxos_actors::client::{Read, ReadLevel, TopicFilter};
 use paxos_actors::http::{Arguments, HttpCallerOf, HttpError, Routes, answer, answer_from};
-use paxos_app::internal::is_node_of_demo;
-use paxos_net::{ClientOf, Read};
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, OpenApi, ToSchema};
 

@@ -3,9 +3,11 @@
 use std::time::{Duration, Instant};
 
 use anyhow::bail;
-use paxos_app::internal::{Children, Timeline};
+use paxos_app::internal::Children;
 use paxos_core::NodeId;
 use serde::Serialize;
+
+use crate::timeline::Timeline;
 
 /// The number of kills and of leader changes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]

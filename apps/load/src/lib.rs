@@ -1,9 +1,11 @@
-//! Load tests for a replicated service that implements [`CountingService`].
+//! The demos of the example services, and load tests for a service that implements
+//! [`CountingService`].
 //!
 //! | module | contents |
 //! |---|---|
 //! | [`bench`](mod@bench) | the command `bench`: measures throughput and latency |
 //! | [`torture`] | the command `torture`: kills leaders under load and checks the result |
+//! | [`demo`], [`timeline`] | the steps that all demos share, and their progress messages |
 //! | [`clients`] | clients that increment and read one counter in the background |
 //! | [`test_cluster`] | the cluster under test |
 //! | [`leader_killer`] | kills and restarts leaders |
@@ -15,12 +17,14 @@
 pub mod bench;
 pub mod clients;
 pub mod count_check;
+pub mod demo;
 pub mod latency;
 pub mod leader_killer;
 mod pace;
 pub mod padded;
 pub mod recorder;
 pub mod test_cluster;
+pub mod timeline;
 pub mod torture;
 
 use paxos_core::StateMachine;

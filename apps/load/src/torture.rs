@@ -6,8 +6,9 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use paxos_app::exit::{Exit, Fault};
-use paxos_app::internal::{PolicyOptions, Signals, Timeline, block_on, grouped, stdin_closed};
+use paxos_app::block_on;
+use paxos_app::exit::{Exit, Fault, Signals};
+use paxos_app::internal::{PolicyOptions, grouped, stdin_closed};
 use paxos_app::options::Common;
 use paxos_app::output::Output;
 use paxos_core::internal::parse_duration;
@@ -21,6 +22,7 @@ use crate::count_check::CountCheck;
 use crate::latency::{LatencySummary, table};
 use crate::leader_killer::{LeaderKiller, LeaderKills};
 use crate::test_cluster::TestCluster;
+use crate::timeline::Timeline;
 
 /// Minimum kill period. With a shorter one, nodes would be killed before they have started.
 const PERIOD_MIN: Duration = Duration::from_millis(500);

@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
+use paxos_actors::Client;
+use paxos_actors::client::ClientError;
 use paxos_actors::http::HttpError;
 use paxos_actors::service::IdempotencyKey;
-use paxos_app::internal::parse_seconds;
-use paxos_net::{Client, ClientError};
+use paxos_app::options::parse_seconds;
 use serde::Deserialize;
 use utoipa::ToSchema;
 

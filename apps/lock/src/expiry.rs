@@ -20,7 +20,7 @@
 
 use std::time::Duration;
 
-use paxos_core::Time;
+use paxos_actors::Time;
 
 use crate::session_times::SessionTimes;
 

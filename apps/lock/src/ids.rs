@@ -3,7 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-use paxos_core::Context;
+use paxos_actors::Context;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -30,7 +30,7 @@ pub(crate) fn next_number(context: &Context<'_>, last: u64) -> u64 {
 /// The number of a lock session.
 ///
 /// Invariant: the number comes from a counter in the replicated state, so it is never reused.
-/// After a restore, the counter continues at [`paxos_core::Context::first_number`], as tokens do.
+/// After a restore, the counter continues at [`paxos_actors::Context::first_number`], as tokens do.
 /// From version 5 on, both are also at least the date in microseconds.
 #[derive(
     Clone,

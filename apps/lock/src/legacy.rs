@@ -3,8 +3,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use paxos_actors::service::FrameworkVersion;
 use paxos_actors::service::migrated::{StoredPart, convert};
-use paxos_core::{Context, FrameworkVersion, Time};
+use paxos_actors::{Context, Time};
 use serde::{Deserialize, Serialize};
 
 use crate::client_info::ClientInfo;
@@ -28,7 +29,7 @@ pub(crate) fn may_close(sessions: &SessionTable, id: LockSession, context: &Cont
     if context.is_migrated() {
         sessions.are_owned_by(&[id], context.identity)
     } else {
-        sessions.may_close(&[id], context.identity)
+        sessions.may_close(&[id], context.caller())
     }
 }
 

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Bound;
 
-use paxos_core::{Context, Time};
+use paxos_actors::{Context, Time};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -353,8 +353,7 @@ impl LockTable {
 
 #[cfg(test)]
 mod tests {
-    use paxos_actors::service::SessionId;
-    use paxos_core::Slot;
+    use paxos_actors::service::{SessionId, Slot};
 
     use super::*;
 

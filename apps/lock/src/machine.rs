@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use paxos_actors::service::migrated::StoredPart;
-use paxos_core::{Context, StateMachine, Time};
+use paxos_actors::{Context, StateMachine, Time};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -274,7 +274,7 @@ impl StateMachine for LockServiceV2 {
                     return Err(LockServiceError::Free { name });
                 };
                 let holders: Vec<_> = lock.holders.keys().copied().collect();
-                if !self.sessions.may_close(&holders, context.identity) {
+                if !self.sessions.may_close(&holders, context.caller()) {
                     return Err(LockServiceError::HeldByOther { name });
                 }
                 self.close_sessions(context, &holders);
@@ -475,7 +475,7 @@ impl LockServiceV2 {
         let is_foreign = |lock: &&Lock| !lock.holders.contains_key(&id);
         let Some(lock) = self.locks.get_held(name).filter(is_foreign) else { return Ok(()) };
         let holders: Vec<_> = lock.holders.keys().copied().collect();
-        if !self.sessions.may_close(&holders, context.identity) {
+        if !self.sessions.may_close(&holders, context.caller()) {
             return Err(LockServiceError::HeldByOther { name: name.to_owned() });
         }
         let can_share = lock.admits(mode, context.first_number());

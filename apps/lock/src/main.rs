@@ -10,7 +10,6 @@ use std::process::ExitCode;
 use clap::Subcommand;
 use paxos_actors::driver::gateway::GatewayOptions;
 use paxos_actors::election::{ElectionOptions, ElectionPolicy};
-use paxos_actors::internal::SnapshotOptions;
 use paxos_actors::node::bootstrap::Preset;
 use paxos_app::Program;
 use paxos_app::output::Output;
@@ -116,13 +115,14 @@ fn run(command: Command, output: &Output) -> anyhow::Result<ExitCode> {
 /// no command is held back to fill a batch. The state is small, so it can be saved often. The phi
 /// failure detector detects a failed leader; its successor needs no random delay.
 fn preset() -> Preset {
-    Preset {
+    let mut preset = Preset {
         election: ElectionOptions { policy: ElectionPolicy::Phi, ..ElectionOptions::default() },
         gateway: GatewayOptions { batches_in_flight: 64, ..GatewayOptions::default() },
-        snapshots: SnapshotOptions { every_bytes: 4 << 20, ..SnapshotOptions::default() },
         window: Some(256),
         ..Preset::default()
-    }
+    };
+    preset.snapshots.every_bytes = 4 << 20;
+    preset
 }
 
 #[cfg(test)]

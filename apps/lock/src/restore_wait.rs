@@ -3,11 +3,11 @@
 //!
 //! The wait does not depend on the version of the service, because a restored cluster begins in the
 //! version of its backup. No slot of an earlier release has such a wait: only
-//! [`on_restore`](paxos_core::StateMachine::on_restore) begins one.
+//! [`on_restore`](paxos_actors::StateMachine::on_restore) begins one.
 
 use std::time::Duration;
 
-use paxos_core::Time;
+use paxos_actors::Time;
 
 use crate::locks::{LockTable, Note};
 use crate::session_times::SessionTimes;

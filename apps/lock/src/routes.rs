@@ -6,11 +6,10 @@ use std::time::Duration;
 use actix_web::http::StatusCode;
 use actix_web::web::{Path, ServiceConfig, delete, get, post, put};
 use actix_web::{HttpRequest, HttpResponse};
-use paxos_actors::client::{ClientError, ReadLevel, TopicFilter};
+use paxos_actors::client::{ClientError, Read, ReadLevel, TopicFilter};
 use paxos_actors::http::{
     Arguments, HttpCaller, HttpError, ReadParameter, Routes, answer, answer_from,
 };
-use paxos_actors::internal::WithSource;
 use paxos_actors::service::Rejection;
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, OpenApi, ToSchema};
@@ -349,7 +348,7 @@ async fn show(
     let locks = LockClient::new(caller.client().clone());
     if !query.follow {
         let read = locks.show(&name, level).await?;
-        return Ok(answer(WithSource::from(read)));
+        return Ok(answer_from(read.source, read.answer));
     }
     #[derive(Serialize)]
     #[serde(untagged)]
@@ -361,7 +360,7 @@ async fn show(
     let current = async move |_: &_| {
         let read = locks.show(&name, level).await?;
         let source = read.source;
-        Ok(paxos_net::Read { answer: Change::State(read.answer), source })
+        Ok(Read { answer: Change::State(read.answer), source })
     };
     caller.follow(topic, current, |event| Change::Event { event })
 }

@@ -3,8 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use paxos_core::{Context, Time};
-use paxos_net::internal::is_admin;
+use paxos_actors::{AccessContext, Context, Time};
 use serde::{Deserialize, Serialize};
 
 use crate::client_info::ClientInfo;
@@ -152,8 +151,8 @@ impl SessionTable {
 
     /// Whether this client may close all these sessions. An admin may close every session, others
     /// only their own.
-    pub(crate) fn may_close(&self, ids: &[LockSession], identity: &str) -> bool {
-        is_admin(identity) || self.are_owned_by(ids, identity)
+    pub(crate) fn may_close(&self, ids: &[LockSession], caller: AccessContext<'_>) -> bool {
+        caller.is_admin() || self.are_owned_by(ids, caller.identity)
     }
 
     /// Whether this identity opened all of these sessions that are still open.

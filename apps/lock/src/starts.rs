@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, SystemTime};
 
-use paxos_core::Time;
+use paxos_actors::Time;
 use serde::{Deserialize, Serialize};
 
 use crate::error::LockServiceError;

@@ -2,10 +2,8 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
 use paxos_actors::service::{Rejection, SessionId};
-use paxos_core::internal::{Operation, Outcome, Replica};
-use paxos_core::{StateMachine, Time};
+use paxos_actors::{StateMachine, Time};
 use paxos_testkit::Driver;
 
 use crate::machine::{Done, LockCommand, LockServiceV2, Query};
@@ -61,30 +59,21 @@ impl Scenario {
 
     /// No leader has announced itself, so a late batch still advances replicated time.
     fn before_switch(version: u32) -> Scenario {
-        let genesis = Driver::<LockServiceV2>::in_version(version).replica.configurations().clone();
-        let mut driver = Driver::empty();
-        driver.replica = Replica::new(genesis);
+        let mut driver = Driver::empty_in_version(version);
         driver.stamp = Time(1);
         driver.leader.round = 1;
-        let mut scenario =
-            Scenario { driver, events: Vec::new(), sequences: [0; 3], first_number: 1 };
-        scenario.operate(0, Operation::Open);
-        scenario.operate(1, Operation::Open);
-        scenario.operate(ADMIN, Operation::Open);
-        scenario
+        for identity in IDENTITIES {
+            driver.open_session(identity);
+        }
+        Scenario { driver, events: Vec::new(), sequences: [0; 3], first_number: 1 }
     }
 
-    fn batch(&mut self, operations: Vec<(&str, Operation)>) -> Vec<Outcome> {
-        let outcomes = self.driver.operate(operations);
+    /// Collects the events of the last slot, and checks the invariants of the service.
+    fn after_slot(&mut self) {
         for event in self.driver.events.drain(..) {
             self.events.push((event.topic, postcard::from_bytes(&event.bytes).unwrap()));
         }
         self.driver.replica.machine().check(self.first_number);
-        outcomes
-    }
-
-    fn operate(&mut self, client: usize, operation: Operation) -> Outcome {
-        self.batch(vec![(IDENTITIES[client], operation)]).remove(0)
     }
 
     /// Runs a command as the cluster client with this number.
@@ -94,12 +83,19 @@ impl Scenario {
     }
 
     fn repeat(&mut self, client: usize, sequence: u64, command: &LockCommand) -> Reply {
-        let command = Bytes::from(postcard::to_stdvec(command).unwrap());
+        self.send(client, sequence, command).unwrap()
+    }
+
+    fn send(
+        &mut self,
+        client: usize,
+        sequence: u64,
+        command: &LockCommand,
+    ) -> Result<Reply, Rejection> {
         let session = SessionId(client as u64 + 1);
-        match self.operate(client, Operation::Run { session, sequence, command }) {
-            Outcome::Replied(reply) => postcard::from_bytes(&reply).unwrap(),
-            other => panic!("{other:?}"),
-        }
+        let result = self.driver.request(IDENTITIES[client], (session, sequence), command);
+        self.after_slot();
+        result
     }
 
     fn run(&mut self, command: &LockCommand) -> Reply {
@@ -143,7 +139,8 @@ impl Scenario {
     /// Advances the time by an empty batch.
     fn advance(&mut self, micros: u64) {
         self.driver.stamp.0 += micros;
-        self.batch(Vec::new());
+        self.driver.operate(Vec::new());
+        self.after_slot();
     }
 
     /// Lets another leader stamp the next batches.
@@ -194,11 +191,4 @@ fn acquire(session: LockSession, name: &str) -> LockCommand {
 
 fn held(token: u64) -> Result<LockState, LockServiceError> {
     Ok(LockState::Held(Token(token)))
-}
-
-fn rejected(outcome: Outcome) -> Rejection {
-    match outcome {
-        Outcome::Rejected(rejection) => rejection,
-        other => panic!("{other:?}"),
-    }
 }

@@ -12,7 +12,7 @@ use paxos_actors::client::ClientError;
 use paxos_actors::{ClientOf, OnDisk};
 use paxos_app::Program;
 use paxos_app::exit::{Exit, Fault};
-use paxos_app::internal::{escape_text, print_read};
+use paxos_app::internal::escape_text;
 use paxos_app::options::{Common, ReadOption};
 use paxos_app::output::Output;
 use paxos_core::internal::without_bom;
@@ -137,7 +137,7 @@ impl StatementArguments {
             }
         })?;
         let page = &read.answer;
-        print_read(output, &table(&page.columns, &page.rows), page, read.source)?;
+        output.answer(&table(&page.columns, &page.rows), page, read.source)?;
         Ok(Exit::Done)
     }
 }

@@ -22,7 +22,7 @@ use x509_parser::prelude::{CertificateRevocationList, FromDer};
 
 use crate::pki::chain::Certificate;
 use crate::pki::host_name::HostName;
-use crate::pki::identity::{Identity, IdentityError};
+use crate::pki::identity::{self, Identity, IdentityError};
 use crate::pki::leaf::{AUTHORITY_FILE, CERTIFICATE_FILE, KEY_FILE, Leaf};
 use crate::pki::private_file::{PrivateFileError, open_private};
 use crate::pki::validity::{ExpiryWarning, Validity};
@@ -220,6 +220,14 @@ impl Clone for Credentials {
 }
 
 impl Credentials {
+    /// Checks that the certificate of a client or an admin can have this name.
+    ///
+    /// # Errors
+    /// The reason why it cannot.
+    pub fn check_name(name: &str) -> Result<(), String> {
+        identity::check_name(name).map(drop).map_err(|error| error.to_string())
+    }
+
     /// Reads `cert.pem`, `key.pem` and `ca.pem`.
     ///
     /// # Errors

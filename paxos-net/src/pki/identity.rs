@@ -189,7 +189,7 @@ impl FromStr for Identity {
     }
 }
 
-fn check_name(name: &str) -> Result<String, IdentityError> {
+pub(super) fn check_name(name: &str) -> Result<String, IdentityError> {
     let valid = !name.is_empty()
         && name.len() <= NAME_MAX
         && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte));

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::path::Path;
 use std::str::FromStr;
+use std::time::Duration;
 
 use crate::pki::authority::KeyKind;
 use crate::pki::certs::CertsError;
@@ -35,6 +36,9 @@ pub struct ClusterSecret {
 }
 
 impl ClusterSecret {
+    /// The variables that give the secret. Remove them from the environment of a child process.
+    pub const VARIABLES: [&str; 2] = ["PAXOS_SECRET", "PAXOS_SECRET_FILE"];
+
     /// Reads `PAXOS_SECRET` or `PAXOS_SECRET_FILE`, with the serial numbers in `PAXOS_REVOKED` and
     /// the further authorities of `PAXOS_EXTRA_CA_FILE`. `None` if there is no secret.
     ///
@@ -69,6 +73,25 @@ impl ClusterSecret {
     pub fn admin(&self) -> Result<Credentials, CertsError> {
         let identity = Identity::admin(ANY_CLUSTER, "admin")?;
         derive_authority(self, KeyKind::default())?.credentials(&identity)
+    }
+
+    /// New credentials with the identity `client/NAME`, for any cluster with this secret.
+    ///
+    /// # Errors
+    /// If the name is invalid, or if the system provides no randomness.
+    pub fn client(&self, name: &str) -> Result<Credentials, CertsError> {
+        let identity = Identity::client(ANY_CLUSTER, name)?;
+        derive_authority(self, KeyKind::default())?.credentials(&identity)
+    }
+
+    /// Like [`ClusterSecret::client`], but the credentials expire after `life`. They suit another
+    /// process, which must not get the secret itself.
+    ///
+    /// # Errors
+    /// If the name is invalid, or if the system provides no randomness.
+    pub fn brief_client(&self, name: &str, life: Duration) -> Result<Credentials, CertsError> {
+        let identity = Identity::client(ANY_CLUSTER, name)?;
+        derive_authority(self, KeyKind::default())?.brief_credentials(&identity, life)
     }
 }
 

@@ -78,7 +78,7 @@ impl SecretAuthority {
     ///
     /// # Errors
     /// See [`Authority::issue_for`].
-    pub fn brief_credentials(
+    pub(crate) fn brief_credentials(
         &self,
         identity: &Identity,
         life: Duration,

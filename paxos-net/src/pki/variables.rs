@@ -50,9 +50,6 @@ pub const VARIABLE_NAMES: &[&str] = &[
     "PAXOS_SETTINGS",
 ];
 
-/// The variables that give the secret. No child process may inherit them.
-pub const SECRET_VARIABLES: [&str; 2] = ["PAXOS_SECRET", "PAXOS_SECRET_FILE"];
-
 const PREFIX: &str = "PAXOS_";
 
 /// Tests can use any name with this prefix.

@@ -9,11 +9,11 @@ use paxos_core::internal::{
 };
 use paxos_core::{
     Ballot, Configurations, Event, FrameworkVersion, LocalMessage, Membership, NodeId, Proposal,
-    Slot, StateMachine, Time, Value,
+    Rejection, SessionId, Slot, StateMachine, Time, Value,
 };
 
 use crate::finding::expect;
-use crate::values::restored;
+use crate::values::{self, restored};
 
 /// A replica, and the leader that writes its log. It lets a test choose the ballot and the stamp of
 /// each batch, and repeat operations. [`Local`](crate::Local) is easier for all other tests.
@@ -54,7 +54,7 @@ impl<S: StateMachine> Driver<S> {
     #[track_caller]
     pub fn in_version(version: u32) -> Self {
         assert!((1..=S::VERSION).contains(&version), "the versions are 1 to {}", S::VERSION);
-        let mut driver = Driver { replica: empty_replica(version), ..Self::empty() };
+        let mut driver = Self::empty_in_version(version);
         driver.elect(Self::DATE);
         driver
     }
@@ -62,8 +62,13 @@ impl<S: StateMachine> Driver<S> {
     /// A new cluster with an empty log. Until a leader announces itself, the replica follows the
     /// rules of release 056cc99.
     pub fn empty() -> Self {
+        Self::empty_in_version(S::VERSION)
+    }
+
+    /// Like [`Driver::empty`], for a cluster that runs this version of the service.
+    pub fn empty_in_version(version: u32) -> Self {
         Driver {
-            replica: empty_replica(S::VERSION),
+            replica: empty_replica(version),
             log: Vec::new(),
             events: Vec::new(),
             leader: Ballot { round: 0, node: NodeId(1), incarnation: 1 },
@@ -101,6 +106,41 @@ impl<S: StateMachine> Driver<S> {
         self.apply_batch(Commands { origin: self.origin(), identities, entries }.encode())
     }
 
+    /// Opens a session for a client with this identity, in a slot of its own.
+    pub fn open_session(&mut self, identity: &str) -> SessionId {
+        match self.operate(vec![(identity, Operation::Open)])[..] {
+            [Outcome::Opened(session)] => session,
+            _ => unreachable!("a session can always be opened"),
+        }
+    }
+
+    /// Sends a command with this request id, in a slot of its own. The id can be an old one.
+    ///
+    /// # Errors
+    /// Why the session has rejected the request.
+    ///
+    /// # Panics
+    /// If the command or its reply does not survive the encoding, or if the service denies or
+    /// refuses the command.
+    #[track_caller]
+    pub fn request(
+        &mut self,
+        identity: &str,
+        (session, sequence): (SessionId, u64),
+        command: &S::Command,
+    ) -> Result<S::Reply, Rejection> {
+        let command = expect(values::request::<S, _>("command", command));
+        let operation = Operation::Run { session, sequence, command };
+        match self.operate(vec![(identity, operation)]).remove(0) {
+            Outcome::Replied(bytes) => {
+                let reply = expect(values::result::<S, _>("reply", &bytes)).into_result();
+                Ok(reply.expect("the command has run"))
+            }
+            Outcome::Rejected(rejection) => Err(rejection),
+            other => panic!("the command has no reply: {other:?}"),
+        }
+    }
+
     /// Applies a value in the next slot.
     ///
     /// # Panics
@@ -125,18 +165,26 @@ impl<S: StateMachine> Driver<S> {
     /// If the replica refuses the change.
     pub fn upgrade(&mut self) {
         while self.version() < S::VERSION {
-            let (base, newest) = self.replica.configurations().newest().clone();
-            if base > self.replica.next() {
+            if self.replica.configurations().newest().0 > self.replica.next() {
                 self.apply(Value::Noop);
-                continue;
+            } else {
+                self.change_membership(|membership| membership.service_version = S::VERSION);
             }
-            let membership = Membership { service_version: S::VERSION, ..newest };
-            let origin = self.origin();
-            let by = Reconfigure::BY_CLUSTER.to_owned();
-            let change = Box::new(Reconfigure { base, membership, origin, by });
-            let outcomes = self.apply(Value::Reconfigure(change));
-            assert!(matches!(outcomes[..], [Outcome::Reconfigured(_)]), "{outcomes:?}");
         }
+    }
+
+    /// Applies a change of the newest membership.
+    ///
+    /// # Panics
+    /// If the replica refuses the change.
+    pub fn change_membership(&mut self, edit: impl FnOnce(&mut Membership)) {
+        let (base, mut membership) = self.replica.configurations().newest().clone();
+        edit(&mut membership);
+        let origin = self.origin();
+        let by = Reconfigure::BY_CLUSTER.to_owned();
+        let change = Box::new(Reconfigure { base, membership, origin, by });
+        let outcomes = self.apply(Value::Reconfigure(change));
+        assert!(matches!(outcomes[..], [Outcome::Reconfigured(_)]), "{outcomes:?}");
     }
 
     /// Switches to the latest [version of the framework](paxos_core::Context::framework_version),
@@ -152,6 +200,16 @@ impl<S: StateMachine> Driver<S> {
     #[track_caller]
     pub fn restart(&mut self) {
         self.replica = expect(restored(&self.replica));
+    }
+
+    /// Another driver with the same log, whose replica is restored from a snapshot of this one.
+    ///
+    /// # Panics
+    /// If the state does not survive the encoding.
+    #[track_caller]
+    pub fn restored(&self) -> Self {
+        let replica = expect(restored(&self.replica));
+        Driver { replica, log: self.log.clone(), events: self.events.clone(), ..*self }
     }
 
     /// Continues as a new cluster from a backup of the present state, with this argument for

@@ -264,12 +264,10 @@ impl<S: StateMachine> Local<S> {
     }
 
     fn in_session(&mut self, identity: &str, command: Bytes) -> Operation {
-        let (session, sequence) = self.sessions.entry(identity.to_owned()).or_insert_with(|| {
-            match self.driver.operate(vec![(identity, Operation::Open)])[..] {
-                [Outcome::Opened(session)] => (session, 0),
-                _ => unreachable!("a session can always be opened"),
-            }
-        });
+        let (session, sequence) = self
+            .sessions
+            .entry(identity.to_owned())
+            .or_insert_with(|| (self.driver.open_session(identity), 0));
         *sequence += 1;
         Operation::Run { session: *session, sequence: *sequence, command }
     }

@@ -85,7 +85,7 @@ fn no_line_is_lost_silently_at_bad_bytes_or_at_a_signal() {
     assert_eq!(texts(&cluster, "patient"), ["first", "second", "third"]);
 
     // The writer would inherit an ignored SIGHUP, as under `nohup`.
-    if !paxos_app::internal::is_ignored(tokio::signal::unix::SignalKind::hangup()) {
+    if !paxos_app::exit::Signals::is_ignored(tokio::signal::unix::SignalKind::hangup()) {
         let mut hung_up = writer(&cluster, "hung-up");
         hung_up.write("second\n");
         hung_up.signal(Signal::HUP);

@@ -5,7 +5,7 @@ use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::time::Instant;
 
-use paxos_app::internal::is_ignored;
+use paxos_app::exit::Signals;
 use paxos_tests::processes::locks::{LOCK, LONG_TIMEOUT, await_waiter, lock_command};
 use paxos_tests::processes::output::run_command;
 use paxos_tests::processes::process::app_command;
@@ -50,7 +50,7 @@ fn a_waiter_that_ends_or_cannot_print_its_token_leaves_no_session() {
     let held = cluster.run(&acquire).assert_ok().to_owned();
     for signal in [Signal::HUP, Signal::QUIT, Signal::TERM] {
         // The waiter would inherit that, for example from `nohup`.
-        if is_ignored(SignalKind::from_raw(signal.as_raw())) {
+        if Signals::is_ignored(SignalKind::from_raw(signal.as_raw())) {
             continue;
         }
         let waiter = cluster.spawn(&acquire);

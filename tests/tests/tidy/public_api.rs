@@ -69,3 +69,18 @@ fn another_crate_uses_each_internal_item() {
     }
     assert_none("public items that only their own crate uses", &unused);
 }
+
+/// Users learn from the examples, so these may need nothing that users lack.
+#[test]
+fn the_examples_use_only_the_public_api() {
+    let mut found = Vec::new();
+    for example in ["apps/counter", "apps/chat", "apps/lock"] {
+        for path in rust_files(&root().join(example)) {
+            let text: String = read(path.clone()).lines().map(code).collect();
+            let private = ["paxos_core", "paxos_net", "internal"];
+            let used = private.into_iter().filter(|name| names(&text, name));
+            found.extend(used.map(|name| format!("{}: {name}", path.display())));
+        }
+    }
+    assert_none("examples that use more than the manual shows", &found);
+}

@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use chat::ChatService;
-use chat::load::{DeliveryCheck, Followers, Writers};
+use load::demo::{self, DemoCluster, DemoResult, Layout};
+use paxos_actors::NodeId;
 use paxos_app::exit::Exit;
-use paxos_app::internal::{DemoCluster, DemoResult, Layout, block_on, unless_stopped};
 use paxos_app::output::Output;
-use paxos_core::NodeId;
 
+use crate::commands::demo_clients::{DeliveryCheck, Followers, Writers};
 use crate::preset;
 
 /// Three voters and one read replica, which has the highest node number.
@@ -40,7 +40,7 @@ Examples:
 /// # Errors
 /// Any error that stopped the demo, or a failed check.
 pub fn run(output: &Output) -> anyhow::Result<Exit> {
-    block_on(unless_stopped(show(output)))
+    demo::run(show(output))
 }
 
 async fn show(output: &Output) -> anyhow::Result<Exit> {
@@ -50,8 +50,7 @@ async fn show(output: &Output) -> anyhow::Result<Exit> {
     let others = cluster.children.nodes().into_iter().filter(|node| *node != cluster.leader);
     let followed: BTreeSet<_> = others.rev().take(2).chain([cluster.leader]).collect();
     let followers = Followers::start(&config, &followed, ROOM, &cluster.timeline)?;
-    let authority = cluster.children.cluster_path().with_file_name("ca");
-    let writers = Writers::start(&WRITERS, &authority, &config, ROOM)?;
+    let writers = Writers::start(&WRITERS, &cluster, &config, ROOM)?;
     let clients = WRITERS.len();
     let nodes = names(&followed);
     cluster.timeline.print(format_args!("{clients} clients write; followers read at {nodes}"))?;

@@ -5,12 +5,10 @@ use chat::machine::{PRIVATE_ROOMS_MAX, ROOMS_PER_CREATOR_MAX};
 use chat::members::{MEMBERS_MAX, check_invited, parse_member};
 use chat::{ChatCommand, ChatError, ChatService};
 use clap::Args;
-use paxos_actors::client::ReadLevel;
+use paxos_actors::client::{Read, ReadLevel};
 use paxos_app::exit::{Exit, Fault};
-use paxos_app::internal::print_read;
 use paxos_app::options::{Common, ReadOption};
 use paxos_app::output::Output;
-use paxos_net::Read;
 use serde::Serialize;
 use utoipa::ToSchema;
 
@@ -132,7 +130,7 @@ impl ListRoomMembers {
             ));
         }
         let lines: Vec<_> = answer.iter().map(|member| escaped(member)).collect();
-        print_read(output, &lines.join("\n"), &RoomMembers { room, members: answer }, source)?;
+        output.answer(&lines.join("\n"), &RoomMembers { room, members: answer }, source)?;
         Ok(Exit::Done)
     }
 }

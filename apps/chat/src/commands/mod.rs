@@ -2,6 +2,7 @@
 
 pub mod delete;
 pub mod demo;
+mod demo_clients;
 pub mod history;
 pub mod membership;
 pub mod rooms;

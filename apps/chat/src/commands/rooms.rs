@@ -5,15 +5,14 @@ use std::collections::BTreeMap;
 use chat::client::rooms;
 use chat::machine::RoomSummary;
 use clap::Args;
+use paxos_actors::client::Read;
 use paxos_app::exit::Exit;
-use paxos_app::internal::{print_read, rfc3339};
 use paxos_app::options::{Common, ReadOption};
 use paxos_app::output::Output;
-use paxos_net::Read;
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use crate::commands::shared::escaped;
+use crate::commands::shared::{escaped, rfc3339};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -52,7 +51,7 @@ impl ListRooms {
             .common
             .with_client(async |client| Ok(rooms(client, self.read.apply_to(client)?).await?))?;
         let lines: Vec<_> = answer.iter().map(RoomLine::of).collect();
-        print_read(output, &text(&lines), &BTreeMap::from([("rooms", &lines)]), source)?;
+        output.answer(&text(&lines), &BTreeMap::from([("rooms", &lines)]), source)?;
         Ok(Exit::Done)
     }
 }
@@ -94,8 +93,8 @@ mod tests {
             "größen  #22  from #1  1970-01-01T00:00:00.000Z"
         );
         assert_eq!(text(&lines), expected);
-        let json = paxos_app::internal::json(&BTreeMap::from([("rooms", lines)])).unwrap();
-        let start = r#"{"v":1,"rooms":[{"room":"tea","first":1,"last":9,"said_at":"1970-"#;
+        let json = serde_json::to_string(&BTreeMap::from([("rooms", lines)])).unwrap();
+        let start = r#"{"rooms":[{"room":"tea","first":1,"last":9,"said_at":"1970-"#;
         assert!(json.starts_with(start), "{json}");
     }
 }

@@ -15,11 +15,12 @@ use chat::client::say;
 use chat::machine::{LINES_MAX, check_text};
 use chat::message::{Line, TEXT_MAX};
 use clap::Args;
-use paxos_app::exit::{Exit, Fault};
-use paxos_app::internal::{Signals, block_on, is_ignored};
+use paxos_actors::Client;
+use paxos_actors::client::ClientError;
+use paxos_app::block_on;
+use paxos_app::exit::{Exit, Fault, Signals};
 use paxos_app::options::Common;
 use paxos_app::output::Output;
-use paxos_net::{Client, ClientError};
 use serde::Serialize;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::mpsc::Receiver;
@@ -238,7 +239,7 @@ impl SayInRoom {
 impl StopSignals {
     fn catch() -> io::Result<Self> {
         let kind = SignalKind::hangup();
-        let hangup = if is_ignored(kind) { None } else { Some(signal(kind)?) };
+        let hangup = if Signals::is_ignored(kind) { None } else { Some(signal(kind)?) };
         Ok(StopSignals { signals: Signals::catch()?, hangup })
     }
 

@@ -6,11 +6,10 @@ use std::fmt;
 
 use chat::ChatMessage;
 use chat::machine::check_name;
+use jiff::Timestamp;
+use paxos_actors::client::{Read, ReadSource};
 use paxos_app::exit::{Exit, Fault};
-use paxos_app::internal;
-use paxos_app::internal::{is_unsafe, rfc3339, time_of_day};
-use paxos_app::output::Output;
-use paxos_net::{Read, ReadSource};
+use paxos_app::output::{Output, is_unsafe};
 use serde::Serialize;
 use utoipa::ToSchema;
 
@@ -84,9 +83,24 @@ pub fn print_caught_up(output: &Output, room: &str, newest: Read<u64>) -> std::i
     output.note(text, &CaughtUp { room, caught_up_to, source })
 }
 
+/// Date and time as in RFC 3339, with milliseconds.
+pub fn rfc3339(millis: u64) -> String {
+    format!("{:.3}", timestamp(millis))
+}
+
+/// The time of day: `HH:MM:SSZ`.
+pub fn time_of_day(millis: u64) -> String {
+    timestamp(millis).strftime("%H:%M:%SZ").to_string()
+}
+
+/// A time in milliseconds since 1970, in UTC. Times beyond the year 9999 become its last moment.
+fn timestamp(millis: u64) -> Timestamp {
+    Timestamp::from_millisecond(millis.try_into().unwrap_or(i64::MAX)).unwrap_or(Timestamp::MAX)
+}
+
 /// Reports a loss of input on stderr, also with `--quiet`.
 pub fn warn(text: String) {
-    internal::warn_and_wait(&escaped(&text));
+    Output::warning(escaped(&text));
 }
 
 /// The error for a room without messages.
@@ -151,9 +165,9 @@ mod tests {
         let said_at = rfc3339(message.said_at);
         let spoken = JsonMessage { room: "tea", seq: 12, said_at, author: "ada", text: "hi" };
         assert_eq!(
-            paxos_app::internal::json(&spoken).unwrap(),
+            serde_json::to_string(&spoken).unwrap(),
             concat!(
-                r#"{"v":1,"room":"tea","seq":12,"said_at":"2024-11-28T14:02:11.042Z","#,
+                r#"{"room":"tea","seq":12,"said_at":"2024-11-28T14:02:11.042Z","#,
                 r#""author":"ada","text":"hi"}"#
             )
         );

@@ -9,7 +9,6 @@ use anyhow::Context;
 use chat::machine::LINES_MAX;
 use chat::message::{Line, TEXT_MAX};
 use paxos_app::exit::{Exit, Fault};
-use paxos_core::internal::without_bom;
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::io::ioctl_fionread;
 use tokio::sync::{mpsc, oneshot};
@@ -188,7 +187,7 @@ fn incomplete_character(bytes: &[u8]) -> usize {
 fn message(part: &str, is_first: bool) -> Option<&str> {
     let part = part.strip_suffix('\n').unwrap_or(part);
     let part = part.strip_suffix('\r').unwrap_or(part);
-    let part = if is_first { without_bom(part) } else { part };
+    let part = if is_first { part.strip_prefix('\u{feff}').unwrap_or(part) } else { part };
     (!part.is_empty()).then_some(part)
 }
 

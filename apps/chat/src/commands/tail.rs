@@ -5,12 +5,12 @@ use chat::cursor::RoomUpdate;
 use chat::follower::{Follower, FollowerEvent, Start};
 use chat::room::Span;
 use clap::Args;
-use paxos_actors::client::ReadLevel;
+use paxos_actors::Client;
+use paxos_actors::client::{ClientConfig, ReadLevel, ReadSource};
+use paxos_app::block_on;
 use paxos_app::exit::{Exit, Fault};
-use paxos_app::internal::{block_on, while_read, with_outage_reports};
 use paxos_app::options::{Common, ReadOption};
 use paxos_app::output::Output;
-use paxos_net::{Client, ClientConfig, ReadSource};
 use tokio::time::{Instant, timeout_at};
 
 use crate::commands::shared::{missing_room, parse_room, print, print_caught_up, print_deleted};
@@ -64,11 +64,11 @@ impl TailRoom {
     /// # Errors
     /// If the room does not exist or no node answers. With `-f`, only permanent errors.
     pub fn run(&self, output: &Output) -> anyhow::Result<Exit> {
-        block_on(while_read(async {
+        block_on(output.while_read(async {
             // The follower leaves the node of `--via` if it fails.
             let client = Client::new(ClientConfig { via: None, ..self.common.client_config()? })?;
             if self.follow {
-                return with_outage_reports(&client, output, self.follow(None, output)).await;
+                return output.with_outage_reports(&client, self.follow(None, output)).await;
             }
             let confirmed = self.confirm(&client).await;
             client.close().await;

@@ -5,15 +5,14 @@ use chat::comparison::{Comparison, Difference};
 use chat::message::ChatMessage;
 use chat::room::{Digest, PAGE_MESSAGES_MAX, Span};
 use clap::Args;
+use paxos_actors::Client;
 use paxos_actors::client::ReadLevel;
 use paxos_app::exit::{Exit, Fault};
-use paxos_app::internal::time_of_day;
 use paxos_app::options::{Common, ReadOption};
 use paxos_app::output::Output;
-use paxos_net::Client;
 use serde::Serialize;
 
-use crate::commands::shared::{escaped, missing_room, parse_room};
+use crate::commands::shared::{escaped, missing_room, parse_room, time_of_day};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -202,8 +201,8 @@ mod tests {
         assert_eq!(lines[2], "  node 2: nothing");
         let gone = Difference { seq: 4, have: Default::default() };
         assert!(compared(Some(gone)).text().contains("before #5"));
-        let json = paxos_app::internal::json(&compared(None)).unwrap();
-        let whole = r#"{"v":1,"room":"tea","from":5,"upto":88210,"compared":[1,2,3],"nodes":3}"#;
+        let json = serde_json::to_string(&compared(None)).unwrap();
+        let whole = r#"{"room":"tea","from":5,"upto":88210,"compared":[1,2,3],"nodes":3}"#;
         assert_eq!(json, whole);
     }
 }

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use paxos_actors::service::SessionId;
-use paxos_core::{Random, Slot, Time};
-use paxos_testkit::Local;
+use paxos_actors::Time;
+use paxos_actors::service::{SessionId, Slot};
+use paxos_testkit::{Local, Random};
 
-use paxos_core::FrameworkVersion;
+use paxos_actors::service::FrameworkVersion;
 
 use super::*;
 use crate::limits::{DELETED_ROOMS_MAX, ROOMS_MAX};

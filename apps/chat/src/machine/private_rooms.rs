@@ -1,7 +1,7 @@
 //! Private rooms: the access rule, and the commands that change their members.
 
 use paxos_actors::client::TopicFilter;
-use paxos_core::{Access, AccessContext, Context};
+use paxos_actors::{Access, AccessContext, Context};
 
 use super::{
     ChatCommand, ChatError, ChatService, MessageIds, NO_MESSAGES, PRIVATE_ROOMS_MAX, Query,

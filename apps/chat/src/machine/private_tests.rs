@@ -1,7 +1,7 @@
 //! Private rooms.
 
-use paxos_core::internal::ContentHash;
 use paxos_testkit::{DENIED, Local};
+use serde_json::to_value;
 
 use super::*;
 use crate::member_lists::list_name;
@@ -195,7 +195,8 @@ fn a_state_without_private_rooms_has_its_released_bytes_and_hash() {
     chat.execute(say("tea")).unwrap();
     let released = Chat { rooms: &chat.state().rooms };
     assert_eq!(chat.state().snapshot(2), postcard::to_stdvec(&released).unwrap());
-    assert_eq!(ContentHash::of_value(chat.state()), ContentHash::of_value(&released));
+    // Replicas compare a hash of the serialised fields.
+    assert_eq!(to_value(chat.state()).unwrap(), to_value(&released).unwrap());
 }
 
 #[test]

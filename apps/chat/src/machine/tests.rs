@@ -162,3 +162,20 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn a_read_finds_each_acknowledged_message_despite_faults() {
+    paxos_testkit::cluster::<ChatService>()
+        .caller(async |client, random| {
+            let text = random.below(1_000_000).to_string();
+            let Ok(said) = client.execute(&say("tea", &[&text])).await else { return };
+            let span = Span::After(said.unwrap().first - 1);
+            let query = Query::History { room: "tea".to_owned(), span, limit: 1 };
+            if let Ok(Answer::History(page)) = client.query(&query).await {
+                assert_eq!(page.messages[0].text, text);
+            }
+        })
+        .eventually(|chat| chat.rooms.contains_key("tea"))
+        .seeds([0])
+        .run();
+}

@@ -183,7 +183,7 @@ fn with_name(command: Command, app: &str) -> Command {
     }
 }
 
-/// Runs a client command on the current thread.
+/// Runs the asynchronous part of a subcommand on the current thread, in a new runtime of tokio.
 ///
 /// # Errors
 /// The errors of the command, or a failure to start the runtime.

@@ -14,6 +14,5 @@ pub(crate) mod progress;
 pub mod signals;
 pub mod stderr;
 pub(crate) mod system;
-pub mod timeline;
 pub mod timestamp;
 pub(crate) mod variables;

@@ -1,6 +1,5 @@
 //! Options that select a cluster, a client certificate and a read guarantee.
 
-use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 use std::time::{Duration, SystemTime};
@@ -10,21 +9,17 @@ use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args, Command, FromArgMatches};
 use paxos_actors::config::{ClusterFile, StartError};
-use paxos_actors::internal::{DATA, WithSource};
+use paxos_actors::internal::DATA;
 use paxos_actors::{NodeBuilder, NodeConfig};
 use paxos_core::internal::parse_duration;
 use paxos_core::{NodeId, ReadLevel, Slot, StateMachine};
 use paxos_net::internal::ClusterSearch;
 use paxos_net::protocol::Refused;
-use paxos_net::{
-    Client, ClientConfig, ClientError, ClientOf, Credentials, ReadSource, VariableError,
-};
-use serde::Serialize;
+use paxos_net::{Client, ClientConfig, ClientError, ClientOf, Credentials, VariableError};
 
 use crate::cli::app::block_on;
 use crate::cli::exit::{Exit, Fault, of_call};
 use crate::cli::outage::with_stuck_service;
-use crate::cli::output::Output;
 use crate::cli::{peers, variables};
 
 #[doc(hidden)]
@@ -416,14 +411,10 @@ impl Common {
         let config = self.checked_config()?;
         let command = async |client: &Client| {
             let client = client.clone().with_adaptive_timeout(self.timeout_round_trips());
-            let error = match command(&client).await {
-                Err(error) => of_call(error),
-                done => return done,
-            };
-            Err(match error.downcast_ref::<ClientError>().cloned() {
-                Some(cause) => with_stuck_service(&client, cause, |_| error).await,
-                None => error,
-            })
+            match command(&client).await {
+                Err(error) => Err(with_stuck_service(&client, of_call(error)).await),
+                done => done,
+            }
         };
         with_client(config, command).map_err(|error| self.with_advice(error))
     }
@@ -564,37 +555,12 @@ impl ReadOption {
     }
 }
 
-/// Prints the source of an answer to stderr if the answer may be old, or if `--verbose` is given.
-pub fn print_source(output: &Output, source: ReadSource) {
-    if source.level == ReadLevel::Stale || output.verbose > 0 {
-        output.message(source);
-    }
-}
-
-/// Prints the result of a read with its source: in JSON output as part of the same object, and
-/// otherwise as `print_source` does. An empty text is not printed.
-///
-/// # Errors
-/// I/O errors of stdout.
-pub fn print_read(
-    output: &Output,
-    text: &str,
-    body: &impl Serialize,
-    source: ReadSource,
-) -> io::Result<()> {
-    print_source(output, source);
-    if output.is_text() && text.is_empty() {
-        Ok(())
-    } else {
-        output.result(text, &WithSource { answer: body, source })
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::cli::exit::Exit;
     use clap::Parser;
+    use paxos_net::ReadSource;
 
     #[derive(Parser)]
     struct Line {

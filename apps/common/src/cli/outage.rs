@@ -16,28 +16,24 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// After a timeout, the nodes have this long to name its cause, besides their round trips.
 const DIAGNOSIS_TIME: Duration = Duration::from_millis(500);
 
-/// Runs `work`, and writes one message when an outage begins and one when it ends.
-pub async fn with_outage_reports<T>(
-    client: &Client,
-    output: &Output,
-    work: impl Future<Output = T>,
-) -> T {
-    tokio::select! {
-        done = work => done,
-        never = report(client, output) => match never {},
+impl Output {
+    /// Runs `work`, and writes one message when an outage of the cluster begins and one when it
+    /// ends. A watcher alone waits in silence.
+    pub async fn with_outage_reports<T>(
+        &self,
+        client: &Client,
+        work: impl Future<Output = T>,
+    ) -> T {
+        tokio::select! {
+            done = work => done,
+            never = report(client, self) => match never {},
+        }
     }
 }
 
-/// Adds the finding of a stuck service to the error of a call, if that is a timeout. `describe`
-/// converts the error. [`Common::with_client`](crate::options::Common::with_client) does this too.
-pub async fn with_stuck_service(
-    client: &Client,
-    error: ClientError,
-    describe: impl FnOnce(ClientError) -> anyhow::Error,
-) -> anyhow::Error {
-    let may_be_stuck = is_timeout(&error);
-    let error = describe(error);
-    if !may_be_stuck {
+/// Adds the finding of a stuck service to an error, if its cause is the timeout of a call.
+pub(crate) async fn with_stuck_service(client: &Client, error: anyhow::Error) -> anyhow::Error {
+    if !error.downcast_ref::<ClientError>().is_some_and(is_timeout) {
         return error;
     }
     let asking = client.clone().with_timeout(DIAGNOSIS_TIME + 4 * client.round_trip());

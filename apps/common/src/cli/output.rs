@@ -5,11 +5,14 @@ use std::io::{self, Write};
 use std::thread;
 
 use clap::{ArgAction, Args, ValueEnum};
-use paxos_actors::internal::Versioned;
-use paxos_net::{VariableError, Variables};
+use paxos_actors::internal::{Versioned, WithSource};
+use paxos_core::ReadLevel;
+use paxos_net::{ReadSource, VariableError, Variables};
 use serde::Serialize;
 
 use crate::cli::escape::{escape_json, escape_text};
+use crate::cli::exit::Exit;
+use crate::cli::signals::{stdout_closed, unless_stopped};
 use crate::cli::stderr;
 
 /// The format of results, and how much is logged to stderr.
@@ -79,6 +82,23 @@ impl Output {
         }
     }
 
+    /// Like [`Output::result`], for the answer to a query. In JSON, the same object also has the
+    /// source of the answer. Stderr gets the source if the answer may be old, or with `--verbose`.
+    /// An empty text is not printed.
+    ///
+    /// # Errors
+    /// If stdout cannot be written.
+    pub fn answer(&self, text: &str, body: &impl Serialize, source: ReadSource) -> io::Result<()> {
+        if source.level == ReadLevel::Stale || self.verbose > 0 {
+            self.message(source);
+        }
+        if self.is_text() && text.is_empty() {
+            Ok(())
+        } else {
+            self.result(text, &WithSource { answer: body, source })
+        }
+    }
+
     /// Writes a note: as text to stderr, or as a JSON object to stdout.
     ///
     /// # Errors
@@ -95,6 +115,36 @@ impl Output {
     pub fn message(&self, text: impl Display) {
         if !self.quiet {
             stderr::write(format!("{}\n", escape_text(&text.to_string())));
+        }
+    }
+
+    /// Writes a warning to stderr, also with `--quiet`. Unlike a message, it is never dropped: this
+    /// waits for as long as stderr blocks.
+    pub fn warning(text: impl Display) {
+        stderr::warn_and_wait(&escape_text(&text.to_string()));
+    }
+
+    /// Waits up to 500 ms until all messages are written. The end of [`Program::run_with`] does
+    /// this too, so only a process that ends in another way needs it.
+    ///
+    /// [`Program::run_with`]: crate::Program::run_with
+    pub fn flush() {
+        stderr::flush();
+    }
+
+    /// Runs `work` until it completes, until SIGINT or SIGTERM arrives, or until the reader of
+    /// stdout goes away, as `grep -m1` does after its match. A watch would notice that only at its
+    /// next event.
+    ///
+    /// # Errors
+    /// The errors of `work`.
+    pub async fn while_read(
+        &self,
+        work: impl Future<Output = anyhow::Result<Exit>>,
+    ) -> anyhow::Result<Exit> {
+        tokio::select! {
+            exit = unless_stopped(work) => exit,
+            () = stdout_closed() => Ok(Exit::ClosedPipe),
         }
     }
 }
@@ -132,6 +182,19 @@ pub(crate) fn announce(text: String) {
     }
 }
 
+/// Formats a number with commas between thousands: 12,345.
+pub fn grouped(number: u64) -> String {
+    let digits = number.to_string();
+    let mut text = String::new();
+    for (index, digit) in digits.chars().enumerate() {
+        if index > 0 && (digits.len() - index).is_multiple_of(3) {
+            text.push(',');
+        }
+        text.push(digit);
+    }
+    text
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -151,5 +214,11 @@ mod tests {
     #[test]
     fn a_bare_number_becomes_the_field_value() {
         assert_eq!(json(&7).unwrap(), r#"{"v":1,"value":7}"#);
+    }
+
+    #[test]
+    fn grouped_separates_thousands() {
+        let texts = [0, 999, 1_000, 12_345, 1_234_567].map(grouped);
+        assert_eq!(texts, ["0", "999", "1,000", "12,345", "1,234,567"]);
     }
 }

@@ -43,6 +43,13 @@ impl Signals {
             _ = self.terminate.recv() => Exit::Terminated,
         }
     }
+
+    /// Whether this process was started with a signal ignored, as `nohup` does with SIGHUP. Must be
+    /// called before a handler for the signal is installed. On other systems than Linux, it is
+    /// false.
+    pub fn is_ignored(signal: SignalKind) -> bool {
+        system::ignored_signals().is_some_and(|mask| mask >> (signal.as_raw_value() - 1) & 1 == 1)
+    }
 }
 
 /// Lets a server continue after SIGHUP, which tools send to make it read its files again. systemd
@@ -66,12 +73,6 @@ pub(crate) fn survive_hangup() -> io::Result<()> {
     Ok(())
 }
 
-/// Whether this process was started with a signal ignored, as `nohup` does with SIGHUP. Must be
-/// called before a handler for the signal is installed. On other systems than Linux, it is false.
-pub fn is_ignored(signal: SignalKind) -> bool {
-    system::ignored_signals().is_some_and(|mask| mask >> (signal.as_raw_value() - 1) & 1 == 1)
-}
-
 /// Runs `work` until it completes or a signal arrives. A signal drops `work`, which stops its child
 /// processes and removes its temporary folders.
 ///
@@ -87,20 +88,8 @@ pub async fn unless_stopped(
     }
 }
 
-/// Like [`unless_stopped`], for a command that may print nothing for a long time. It also ends when
-/// the reader of stdout has gone away, as `grep -m1` does after its match.
-///
-/// # Errors
-/// The errors of `work`.
-pub async fn while_read(work: impl Future<Output = anyhow::Result<Exit>>) -> anyhow::Result<Exit> {
-    tokio::select! {
-        exit = unless_stopped(work) => exit,
-        () = stdout_closed() => Ok(Exit::ClosedPipe),
-    }
-}
-
 /// Resolves when stdout is a pipe or a terminal that was closed at the other end.
-async fn stdout_closed() {
+pub(crate) async fn stdout_closed() {
     let wait = || {
         let stdout = io::stdout();
         // Linux always reports an error or the end of the connection, but macOS only on request.

@@ -155,7 +155,7 @@ impl Children {
     }
 
     /// The process id of a running node.
-    pub(crate) fn process_id(&self, node: NodeId) -> Option<u32> {
+    pub fn process_id(&self, node: NodeId) -> Option<u32> {
         self.running.get(&node)?.process.id()
     }
 
@@ -250,7 +250,7 @@ impl Children {
 
     /// The lines that nodes print after they have become ready. If more than 16 lines wait, further
     /// ones are dropped. `None` after the first call.
-    pub(crate) fn take_output(&mut self) -> Option<mpsc::Receiver<String>> {
+    pub fn take_output(&mut self) -> Option<mpsc::Receiver<String>> {
         self.output.take()
     }
 

@@ -14,7 +14,7 @@ use serde::{Serialize, forward_to_deserialize_any};
 
 use crate::cli::escape::escape_json;
 use crate::cli::exit::{Exit, Fault};
-use crate::cli::options::{Common, ReadOption, print_read};
+use crate::cli::options::{Common, ReadOption};
 use crate::cli::output::Output;
 
 /// The arguments of `command`.
@@ -89,7 +89,7 @@ impl RunQuery {
             Ok(client.query_as::<S>(&query, self.read.apply_to(client)?).await?)
         })?;
         let text = text_of(&read.answer, "the answer")?;
-        print_read(output, &text, &Answered { answer: read.answer }, read.source)?;
+        output.answer(&text, &Answered { answer: read.answer }, read.source)?;
         Ok(if is_err::<S::Answer>(&text) { Exit::CheckFailed } else { Exit::Done })
     }
 }

@@ -10,8 +10,7 @@ use serde::Serialize;
 
 use crate::cli::exit::Exit;
 use crate::cli::options::Common;
-use crate::cli::output::Output;
-use crate::cli::timeline::grouped;
+use crate::cli::output::{Output, grouped};
 
 const SHOW_EXAMPLES: &str = "\
 Examples:

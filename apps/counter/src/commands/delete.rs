@@ -2,7 +2,6 @@
 
 use clap::Args;
 use paxos_app::exit::{Exit, Fault};
-use paxos_app::internal::block_on;
 use paxos_app::options::Common;
 use paxos_app::output::Output;
 
@@ -45,7 +44,9 @@ impl DeleteCounter {
     /// Client errors, or another value than `--if-value`.
     pub fn run(&self, output: &Output) -> anyhow::Result<Exit> {
         let command = CounterCommand::Delete { name: self.name.clone(), if_value: self.if_value };
-        let value = block_on(self.request.execute(&self.common, &command))?
+        let value = self
+            .request
+            .execute(&self.common, &command)?
             .map_err(|error| Fault::new(Exit::CheckFailed, error.to_string()))?;
         output.result(value, &NamedCounter { name: &self.name, value })?;
         Ok(Exit::Done)

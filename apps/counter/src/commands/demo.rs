@@ -3,14 +3,13 @@
 use std::time::Duration;
 
 use clap::Args;
-use paxos_actors::client::ReadLevel;
-use paxos_app::exit::Exit;
-use paxos_app::internal::{
-    CATCH_UP_TIMEOUT, DemoCluster, DemoResult, Layout, PolicyOptions, block_on, grouped,
-    is_interactive, unless_stopped,
+use load::demo::{
+    self, CATCH_UP_TIMEOUT, DemoCluster, DemoResult, Layout, PolicyOptions, grouped, is_interactive,
 };
+use paxos_actors::ClientOf;
+use paxos_actors::client::{ClientConfig, ReadLevel};
+use paxos_app::exit::Exit;
 use paxos_app::output::Output;
-use paxos_net::{ClientConfig, ClientOf};
 
 use counter::CounterService;
 use load::clients::{CountingClients, LoadPlan};
@@ -57,13 +56,13 @@ impl CounterDemo {
     /// # Errors
     /// Any error that stopped the demo, or a failed check.
     pub fn run(&self, output: &Output) -> anyhow::Result<Exit> {
-        block_on(unless_stopped(async {
+        demo::run(async {
             if output.is_text() && is_interactive() {
                 play(output, &self.policy).await
             } else {
                 show(output, &self.policy).await
             }
-        }))
+        })
     }
 }
 

@@ -1,12 +1,11 @@
 //! `get`: reads a counter.
 
 use clap::Args;
-use paxos_actors::client::ReadLevel;
+use paxos_actors::ClientOf;
+use paxos_actors::client::{ClientError, Read, ReadLevel};
 use paxos_app::exit::Exit;
-use paxos_app::internal::print_read;
 use paxos_app::options::{Common, ReadOption};
 use paxos_app::output::Output;
-use paxos_net::{ClientError, ClientOf, Read};
 
 use counter::{Answer, CounterService, Query};
 
@@ -44,7 +43,7 @@ impl Get {
         let Read { answer: value, source } = self.common.with_typed_client(async |client| {
             Ok(read(client, &self.name, self.read.apply_to(client)?).await?)
         })?;
-        print_read(output, &value.to_string(), &NamedCounter { name: &self.name, value }, source)?;
+        output.answer(&value.to_string(), &NamedCounter { name: &self.name, value }, source)?;
         Ok(Exit::Done)
     }
 }

@@ -2,7 +2,6 @@
 
 use clap::Args;
 use paxos_app::exit::{Exit, Fault};
-use paxos_app::internal::block_on;
 use paxos_app::options::Common;
 use paxos_app::output::Output;
 
@@ -43,7 +42,7 @@ impl Incr {
     /// Client errors, or a rejection such as an overflow.
     pub fn run(&self, output: &Output) -> anyhow::Result<Exit> {
         let command = CounterCommand::Incr { name: self.name.clone(), by: self.by };
-        match block_on(self.request.execute(&self.common, &command))? {
+        match self.request.execute(&self.common, &command)? {
             Ok(value) => output.result(value, &NamedCounter { name: &self.name, value })?,
             Err(error) => return Err(Fault::new(Exit::CheckFailed, error.to_string()).into()),
         }

@@ -1,12 +1,11 @@
 //! `list`: prints all counters.
 
 use clap::Args;
-use paxos_actors::client::ReadLevel;
+use paxos_actors::ClientOf;
+use paxos_actors::client::{ClientError, Read, ReadLevel};
 use paxos_app::exit::Exit;
-use paxos_app::internal::print_read;
 use paxos_app::options::{Common, ReadOption};
 use paxos_app::output::Output;
-use paxos_net::{ClientError, ClientOf, Read};
 use serde::Serialize;
 
 use counter::{Answer, CounterService, Query};
@@ -49,7 +48,7 @@ impl ListCounters {
         })?;
         let named = answer.iter().map(|(name, value)| NamedCounter { name, value: *value });
         let all = All { counters: named.collect() };
-        print_read(output, &all.text(), &all, source)?;
+        output.answer(&all.text(), &all, source)?;
         Ok(Exit::Done)
     }
 }
@@ -94,8 +93,8 @@ mod tests {
         let named = |name, value| NamedCounter { name, value };
         let all = All { counters: vec![named("a", 1), named("größe", 22)] };
         assert_eq!(all.text(), "a      1\ngröße  22");
-        let json = paxos_app::internal::json(&all).unwrap();
-        let start = r#"{"v":1,"counters":[{"name":"a","value":1},"#;
+        let json = serde_json::to_string(&all).unwrap();
+        let start = r#"{"counters":[{"name":"a","value":1},"#;
         assert!(json.starts_with(start), "{json}");
     }
 }

@@ -2,7 +2,6 @@
 
 use clap::Args;
 use paxos_app::exit::{Exit, Fault};
-use paxos_app::internal::block_on;
 use paxos_app::options::Common;
 use paxos_app::output::Output;
 
@@ -47,7 +46,7 @@ impl Set {
     pub fn run(&self, output: &Output) -> anyhow::Result<Exit> {
         let name = self.name.clone();
         let command = CounterCommand::Set { name, value: self.value, if_value: self.if_value };
-        let (value, exit) = match block_on(self.request.execute(&self.common, &command))? {
+        let (value, exit) = match self.request.execute(&self.common, &command)? {
             Ok(value) => (value, Exit::Done),
             Err(CounterError::Differs { present }) => (present, Exit::CheckFailed),
             Err(error) => return Err(Fault::new(Exit::CheckFailed, error.to_string()).into()),

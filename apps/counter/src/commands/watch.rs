@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use clap::Args;
-use paxos_actors::client::{ReadLevel, TopicFilter};
+use paxos_actors::ClientOf;
+use paxos_actors::client::{ClientError, Read, ReadLevel, TopicFilter, WatchError};
+use paxos_app::block_on;
 use paxos_app::exit::Exit;
-use paxos_app::internal::{block_on, while_read, with_outage_reports};
 use paxos_app::options::Common;
 use paxos_app::output::Output;
-use paxos_net::{ClientError, ClientOf, Read, WatchError};
 use tokio::time::sleep;
 
 use counter::CounterService;
@@ -50,9 +50,9 @@ impl WatchCounter {
     /// # Errors
     /// Any client error before the first value; after that, only permanent errors.
     pub fn run(&self, output: &Output) -> anyhow::Result<Exit> {
-        block_on(while_read(async {
+        block_on(output.while_read(async {
             let client = self.common.client()?.typed()?;
-            with_outage_reports(&client, output, self.follow(&client, output)).await
+            output.with_outage_reports(&client, self.follow(&client, output)).await
         }))
     }
 

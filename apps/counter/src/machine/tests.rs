@@ -1,5 +1,8 @@
 //! The commands of the first version.
 
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+
 use super::*;
 use paxos_testkit::Local;
 use proptest::prelude::*;
@@ -120,5 +123,19 @@ fn replicas_agree() {
         .queries(|_, _| Query::List { after: None })
         .invariant(|counters| counters.values.keys().all(|name| check_name(name).is_ok()))
         .seeds(0..40)
+        .run();
+}
+
+#[test]
+fn no_two_increments_return_the_same_value_despite_faults() {
+    let values = RefCell::new(BTreeSet::new());
+    paxos_testkit::cluster::<CounterService>()
+        .caller(async move |client, _| {
+            if let Ok(reply) = client.execute(&incr("hits", 1)).await {
+                assert!(values.borrow_mut().insert(reply.unwrap()));
+            }
+        })
+        .eventually(|counters| counters.value("hits") > 1)
+        .seeds([0])
         .run();
 }

@@ -8,10 +8,9 @@ use std::time::Duration;
 
 use anyhow::Context;
 use clap::Args;
-use paxos_app::exit::{Exit, Fault};
+use paxos_app::exit::{Exit, Fault, Signals};
 use paxos_app::internal;
-use paxos_app::internal::{Signals, parse_seconds};
-use paxos_app::options::Common;
+use paxos_app::options::{Common, parse_seconds};
 use paxos_core::{NodeId, Time};
 use paxos_net::internal::{HeartbeatPage, ReceivedHeartbeat};
 use paxos_net::{Client, ClientError};

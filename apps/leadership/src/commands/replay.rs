@@ -9,7 +9,7 @@ use anyhow::Context;
 use clap::Args;
 use leadership_traces::{FILE_BYTES_MAX, PackedTrace};
 use paxos_app::exit::{Exit, Fault};
-use paxos_app::internal::parse_seconds;
+use paxos_app::options::parse_seconds;
 
 use super::DetectorOption;
 use crate::chart;

@@ -6,7 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
-use paxos_core::Time;
+use paxos_actors::Time;
+use paxos_actors::client::uptime;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
@@ -91,7 +92,7 @@ impl Guard {
 
     /// Time left until all work under the lock must have stopped; 0 if that time has passed.
     pub fn left(&self) -> Duration {
-        self.hold.schedule().left(self.hold.client.clock.now())
+        self.hold.schedule().left(uptime())
     }
 
     /// Closes the session, and waits for the acknowledgement. A command that runs once per period
@@ -152,7 +153,7 @@ impl Hold {
                     match renewed {
                         Ok(()) => self.schedule().acknowledge(sent),
                         Err(AcquireError::Client(error)) if error.may_be_temporary() => {
-                            self.schedule().failed(self.client.clock.now());
+                            self.schedule().failed(uptime());
                         }
                         Err(_) => return Loss::Gone,
                     }
@@ -170,7 +171,7 @@ impl Hold {
 
     /// The current time, and the action that is due.
     fn next_step(&self) -> (Time, RenewalStep) {
-        let now = self.client.clock.now();
+        let now = uptime();
         (now, self.schedule().next_step(now))
     }
 

@@ -1,7 +1,7 @@
 //! The client library of the lock service.
 //!
 //! ```no_run
-//! # async fn example(client: paxos_net::Client) -> anyhow::Result<()> {
+//! # async fn example(client: paxos_actors::Client) -> anyhow::Result<()> {
 //! use lock::{AcquireOptions, LockClient};
 //!
 //! let locks = LockClient::new(client);
@@ -24,11 +24,9 @@ mod waiter;
 
 use std::time::Duration;
 
-use paxos_actors::client::{ReadLevel, TopicFilter};
-use paxos_actors::internal::Clock;
+use paxos_actors::client::{ClientError, Read, ReadLevel, TopicFilter, Watched, Watcher, uptime};
 use paxos_actors::service::Position;
-use paxos_core::Time;
-use paxos_net::{Client, ClientError, Read, Watched, Watcher};
+use paxos_actors::{Client, Time};
 use thiserror::Error;
 use tokio::runtime::Handle;
 use tokio::time::{sleep, timeout};
@@ -132,14 +130,13 @@ impl AcquireError {
 #[derive(Clone)]
 pub struct LockClient {
     client: Client,
-    clock: Clock,
     info: ClientInfo,
 }
 
 impl LockClient {
     /// Creates a lock client that uses this cluster client.
     pub fn new(client: Client) -> Self {
-        LockClient { client, clock: Clock::Machine, info: ClientInfo::of_this_process("") }
+        LockClient { client, info: ClientInfo::of_this_process("") }
     }
 
     /// Adds this command to the description of the client.
@@ -184,7 +181,7 @@ impl LockClient {
         name: &str,
         options: AcquireOptions,
     ) -> Result<(Token, Time), AcquireError> {
-        match self.acquire_until(open, name, options, options.wait.end(self.clock.now())).await {
+        match self.acquire_until(open, name, options, options.wait.end(uptime())).await {
             Err(error) if error.is_expiry() => Err(AcquireError::Late(name.to_owned())),
             granted => granted,
         }
@@ -332,7 +329,7 @@ impl LockClient {
             _ => request.await?,
         };
         for _ in 0..LATE_ANSWERS_MAX {
-            let now = self.clock.now();
+            let now = uptime();
             if RenewalSchedule::new(open.times(), sent).next_step(now) != RenewalStep::Stop {
                 return Ok((token, sent));
             }
@@ -344,7 +341,7 @@ impl LockClient {
 
     /// The time left for the last answer of a wait that is over at `end`.
     fn answer_limit(&self, end: Option<Time>) -> Duration {
-        let left = end.map_or(Duration::MAX, |end| end.since(self.clock.now()));
+        let left = end.map_or(Duration::MAX, |end| end.since(uptime()));
         left.saturating_add(LAST_ANSWER.max(8 * self.client.round_trip()))
     }
 
@@ -362,7 +359,7 @@ impl LockClient {
         let session = open.session();
         let mut grants = None;
         loop {
-            let sent = self.clock.now();
+            let sent = uptime();
             let waits = end.is_none_or(|end| sent < end);
             let if_held = if !waits {
                 IfHeld::Return
@@ -379,7 +376,7 @@ impl LockClient {
             let asked = match self.execute(&command).await {
                 Ok(Done::State(LockState::Held(token))) => return Ok((token, sent)),
                 Ok(Done::State(LockState::Waiting(_))) if waits => {
-                    let remaining = end.map_or(Duration::MAX, |end| end.since(self.clock.now()));
+                    let remaining = end.map_or(Duration::MAX, |end| end.since(uptime()));
                     self.await_grant(open, &name, remaining, &mut grants).await
                 }
                 Ok(Done::State(LockState::Waiting(_) | LockState::Taken)) => {

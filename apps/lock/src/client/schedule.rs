@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use paxos_core::Time;
+use paxos_actors::Time;
 
 use crate::client::{PAUSE, RENEWALS};
 use crate::session_times::SessionTimes;

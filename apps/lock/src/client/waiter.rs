@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use paxos_core::Time;
+use paxos_actors::Time;
+use paxos_actors::client::uptime;
 use tokio::time::{sleep, timeout};
 
 use crate::client::{
@@ -51,7 +52,7 @@ impl LockWaiter {
             client: client.clone(),
             name: name.to_owned(),
             options,
-            end: options.wait.end(client.clock.now()),
+            end: options.wait.end(uptime()),
             open: None,
             expired: 0,
             can_answer_in_time: false,
@@ -92,9 +93,9 @@ impl LockWaiter {
             Some(open) => open,
             None => {
                 let times = self.options.times;
-                let asked = self.client.clock.now();
+                let asked = uptime();
                 let open = self.client.open(times).await?;
-                let took = self.client.clock.now().since(asked);
+                let took = uptime().since(asked);
                 self.can_answer_in_time |= took < times.ttl.saturating_sub(times.grace);
                 self.open.insert(open)
             }
@@ -122,7 +123,7 @@ impl LockWaiter {
 
     /// The pause before the next attempt; `None` if this error ends the wait.
     fn pause_after(&self, error: &AcquireError) -> Option<Duration> {
-        if self.end.is_some_and(|end| self.client.clock.now() >= end) {
+        if self.end.is_some_and(|end| uptime() >= end) {
             return None;
         }
         let has_reached_cluster = self.open.is_some() || self.expired > 0;

@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use clap::Args;
-use paxos_app::internal::Signals;
+use paxos_app::exit::Signals;
 use paxos_app::options::Common;
 use paxos_app::output::Output;
 use serde::Serialize;

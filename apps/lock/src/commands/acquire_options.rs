@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clap::Args;
 use paxos_app::exit::Fault;
-use paxos_app::internal::parse_seconds;
+use paxos_app::options::parse_seconds;
 
 use lock::{AcquireOptions, LockMode, SessionTimes, Wait};
 

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use load::demo::{self, DemoCluster, DemoResult, Layout};
 use paxos_app::exit::Exit;
-use paxos_app::internal::{DemoCluster, DemoResult, Layout, block_on, unless_stopped};
 use paxos_app::output::Output;
 
 use lock::{AcquireOptions, LockServiceV2};
@@ -35,7 +35,7 @@ Examples:
 /// # Errors
 /// If the demo cannot finish, or if the lock violated a guarantee.
 pub fn run(output: &Output) -> anyhow::Result<Exit> {
-    block_on(unless_stopped(show(output)))
+    demo::run(show(output))
 }
 
 async fn show(output: &Output) -> anyhow::Result<Exit> {

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use paxos_net::{Client, ClientConfig};
+use paxos_actors::Client;
+use paxos_actors::client::ClientConfig;
 use serde::Serialize;
 use tokio::task::JoinSet;
 use tokio::time::sleep;

@@ -21,12 +21,11 @@ use std::time::Duration;
 
 use clap::Args;
 use nix::sys::signal::{SigSet, Signal};
-use paxos_actors::internal::Clock;
+use paxos_actors::Time;
+use paxos_actors::client::{ClusterSecret, uptime};
+use paxos_app::block_on;
 use paxos_app::exit::Exit;
-use paxos_app::internal::block_on;
 use paxos_app::output::Output;
-use paxos_core::Time;
-use paxos_net::internal::SECRET_VARIABLES;
 use rustix::process::{Pid, WaitOptions, getpid, wait};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
@@ -115,7 +114,7 @@ impl GuardProcess {
         }
 
         // `lock run` has died, so nothing renews the lock.
-        let kill_at = if self.kill { Clock::Machine.now() } else { ttl_end };
+        let kill_at = if self.kill { uptime() } else { ttl_end };
         stop(&mut tree, kill_at, &mut reports, output).await;
         Ok(())
     }
@@ -128,7 +127,7 @@ impl GuardProcess {
 pub fn hidden_command(name: &str, control_group: Option<&Path>) -> io::Result<Command> {
     let mut command = Command::new(this_program()?);
     command.arg0("lock").arg(name).process_group(0);
-    for name in SECRET_VARIABLES {
+    for name in ClusterSecret::VARIABLES {
         command.env_remove(name);
     }
     if let Some(folder) = control_group {
@@ -144,7 +143,7 @@ async fn stop(
     reports: &mut OwnedWriteHalf,
     output: &Output,
 ) {
-    let left = || Clock::Machine.until(kill_at);
+    let left = || kill_at.since(uptime());
     if !left().is_zero() {
         tree.terminate();
     }

@@ -6,8 +6,7 @@ use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use paxos_net::internal::{ANY_CLUSTER, Identity, KeyKind, SecretAuthority, derive_authority};
-use paxos_net::{ClusterSecret, Credentials, Variables};
+use paxos_actors::client::{ClusterSecret, Credentials, Variables};
 use tempfile::NamedTempFile;
 
 /// The name of the client.
@@ -21,8 +20,7 @@ const RENEWAL_INTERVAL: Duration = Duration::from_mins(10);
 
 /// Issues the credentials of `lock run` and of its job.
 pub struct JobIssuer {
-    authority: SecretAuthority,
-    identity: Identity,
+    secret: ClusterSecret,
 }
 
 /// A private file with a current credential. Dropping this value removes the file.
@@ -42,9 +40,7 @@ impl JobIssuer {
             return None;
         }
         let secret = ClusterSecret::from_variables(Variables::ENVIRONMENT).ok()??;
-        let authority = derive_authority(&secret, KeyKind::default()).ok()?;
-        let identity = Identity::client(ANY_CLUSTER, NAME).expect("the name is valid");
-        Some(JobIssuer { authority, identity })
+        Some(JobIssuer { secret })
     }
 
     /// Credentials for this process. They have the identity of the job, because only the owner of
@@ -53,7 +49,7 @@ impl JobIssuer {
     /// # Errors
     /// If the system provides no randomness.
     pub fn own_credentials(&self) -> anyhow::Result<Credentials> {
-        Ok(self.authority.credentials(&self.identity)?)
+        Ok(self.secret.client(NAME)?)
     }
 
     /// Creates the file for the job among the temporary files.
@@ -81,7 +77,7 @@ impl JobIssuer {
 
     /// A new file with a new credential. Only its owner can read it.
     fn issue(&self) -> anyhow::Result<NamedTempFile> {
-        let credentials = self.authority.brief_credentials(&self.identity, LIFE)?;
+        let credentials = self.secret.brief_client(NAME, LIFE)?;
         let mut file = NamedTempFile::with_prefix("lock-run-")?;
         writeln!(file, "{}", credentials.to_line())?;
         Ok(file)
@@ -115,9 +111,7 @@ mod tests {
     #[test]
     fn a_renewal_replaces_the_short_credential_before_it_warns() {
         let secret = "9f2c41d07be85a3396c1f4e20d7a68b5c3e19047fa2b8d6e5104cb79a3f8e2d6";
-        let authority = derive_authority(&secret.parse().unwrap(), KeyKind::default()).unwrap();
-        let identity = Identity::client(ANY_CLUSTER, NAME).unwrap();
-        let issuer = JobIssuer { authority, identity };
+        let issuer = JobIssuer { secret: secret.parse().unwrap() };
         let file = issuer.issue().unwrap().into_temp_path();
         let read = || Credentials::from_line(&fs::read_to_string(&file).unwrap()).unwrap();
         let first = read();

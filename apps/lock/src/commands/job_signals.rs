@@ -3,7 +3,7 @@
 use std::io;
 use std::process::{Command, Stdio};
 
-use paxos_app::internal::is_ignored;
+use paxos_app::exit::Signals;
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc::{Receiver, Sender, channel};
@@ -69,7 +69,7 @@ pub fn exit_code(signal: Signal) -> u8 {
 /// started stays ignored, as `nohup` expects.
 fn catch<T: Copy + Send + 'static>(number: i32, value: T, sender: Sender<T>) -> io::Result<()> {
     let kind = SignalKind::from_raw(number);
-    if !is_ignored(kind) {
+    if !Signals::is_ignored(kind) {
         let mut received = signal(kind)?;
         tokio::spawn(async move {
             while received.recv().await.is_some() && sender.send(value).await.is_ok() {}

@@ -3,11 +3,10 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
+use paxos_actors::client::Read;
 use paxos_app::exit::Exit;
-use paxos_app::internal::print_read;
 use paxos_app::options::{Common, ReadOption};
 use paxos_app::output::Output;
-use paxos_net::Read;
 
 use lock::machine::LockView;
 
@@ -45,7 +44,7 @@ impl ListLocks {
         let Read { answer, source } = with_locks(&self.common, async |locks| {
             Ok(locks.list(&self.prefix, self.read.apply_to(locks.client())?).await?)
         })?;
-        print_read(output, &text(&answer), &BTreeMap::from([("locks", &answer)]), source)?;
+        output.answer(&text(&answer), &BTreeMap::from([("locks", &answer)]), source)?;
         Ok(Exit::Done)
     }
 }

@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use clap::Args;
-use paxos_app::internal::block_on;
+use paxos_app::block_on;
 use paxos_app::output::Output;
 
 use crate::commands::period_options::PeriodOptions;

@@ -6,8 +6,10 @@ use std::time::Duration;
 use clap::Args;
 use lock::Period;
 use lock::starts::LastStart;
-use paxos_app::internal::{parse_seconds, rfc3339};
+use paxos_app::options::parse_seconds;
 use paxos_app::output::Output;
+
+use crate::commands::shared::rfc3339;
 
 /// How often a command may start.
 #[derive(Args, Debug)]

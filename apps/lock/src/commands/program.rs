@@ -7,8 +7,7 @@ use std::io::{self, Read};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
-use paxos_app::internal;
-use paxos_app::internal::escape_text;
+use paxos_app::output::Output;
 use rustix::fs::{Access, access};
 use rustix::io::Errno;
 
@@ -43,8 +42,9 @@ pub fn is_plain_script(path: &Path) -> bool {
 pub fn report(name: &OsStr, error: &io::Error) -> u8 {
     let lacks_loader = error.kind() == io::ErrorKind::NotFound && find(name).is_ok();
     let cause = if lacks_loader { "a loader or an interpreter is missing: " } else { "" };
-    let text = format!("lock: {} cannot be started: {cause}{error}\n", name.display());
-    internal::write(escape_text(&text).into_owned());
+    let text = format!("lock: {} cannot be started: {cause}{error}", name.display());
+    // Like the message of a shell, this one ignores `--quiet`.
+    Output::default().message(text);
     if error.kind() == io::ErrorKind::NotFound { NOT_FOUND } else { NOT_EXECUTABLE }
 }
 

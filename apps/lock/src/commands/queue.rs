@@ -1,11 +1,10 @@
 //! `queue`: shows the sessions that wait for a lock.
 
 use clap::Args;
+use paxos_actors::client::Read;
 use paxos_app::exit::Exit;
-use paxos_app::internal::print_read;
 use paxos_app::options::{Common, ReadOption};
 use paxos_app::output::Output;
-use paxos_net::Read;
 use serde::Serialize;
 
 use lock::machine::WaiterView;
@@ -54,7 +53,7 @@ impl ShowQueue {
             format!("{place}  session {session}  {identity}  for {waited}  {client}")
         };
         let text = queue.iter().map(line).collect::<Vec<_>>().join("\n");
-        print_read(output, &text, &Waiters { name, queue: &queue }, source)?;
+        output.answer(&text, &Waiters { name, queue: &queue }, source)?;
         Ok(Exit::Done)
     }
 }

@@ -11,12 +11,12 @@ use std::time::Duration;
 use clap::{Args, ValueEnum};
 use lock::client::Grant;
 use lock::{AcquireError, AcquireOptions, Guard, LockClient, LockServiceError, Period, Wait};
+use paxos_actors::Client;
+use paxos_actors::client::Variables;
+use paxos_app::block_on;
 use paxos_app::exit::{Exit, Fault};
-use paxos_app::internal;
-use paxos_app::internal::block_on;
 use paxos_app::options::Common;
 use paxos_app::output::{Output, OutputFormat};
-use paxos_net::{Client, Variables};
 use rustix::process::{Signal, geteuid};
 use signal_hook::low_level::emulate_default_handler;
 use tokio::sync::mpsc::Receiver;
@@ -291,7 +291,7 @@ impl RunOptions {
                 if interrupted {
                     locks.client().close().await;
                     // A shell script ends only if SIGINT has ended its command.
-                    internal::flush();
+                    Output::flush();
                     emulate_default_handler(Signal::INT.as_raw()).ok();
                 }
                 exit

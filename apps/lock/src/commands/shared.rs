@@ -5,11 +5,11 @@ use std::future::pending;
 use std::io::{IsTerminal, stderr};
 use std::time::Duration;
 
-use paxos_actors::client::ReadLevel;
+use jiff::Timestamp;
+use paxos_actors::client::{ReadLevel, Variables};
 use paxos_app::exit::{Exit, Fault};
 use paxos_app::options::Common;
 use paxos_app::output::Output;
-use paxos_net::Variables;
 use tokio::time::{sleep, timeout};
 
 use lock::locks::is_name;
@@ -156,6 +156,12 @@ fn exit_of(error: &LockServiceError) -> Exit {
         | LockServiceError::QueueFull => Exit::TryAgain,
         _ => Exit::Usage,
     }
+}
+
+/// A time in milliseconds since 1970 as in RFC 3339.
+pub fn rfc3339(millis: u64) -> String {
+    let time = Timestamp::from_millisecond(millis.try_into().unwrap_or(i64::MAX));
+    format!("{:.3}", time.unwrap_or(Timestamp::MAX))
 }
 
 #[cfg(test)]

@@ -1,17 +1,16 @@
 //! `show`: shows the state of one lock.
 
 use clap::Args;
+use paxos_actors::client::Read;
 use paxos_app::exit::Exit;
-use paxos_app::internal::{print_read, rfc3339};
 use paxos_app::options::{Common, ReadOption};
 use paxos_app::output::Output;
-use paxos_net::Read;
 
 use lock::machine::{HolderView, LockView};
 use lock::starts::{LastStart, StartState};
 use lock::{LockMode, Token};
 
-use crate::commands::shared::{RESTORE_WAIT, others, parse_name, seconds, with_locks};
+use crate::commands::shared::{RESTORE_WAIT, others, parse_name, rfc3339, seconds, with_locks};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -45,7 +44,7 @@ impl ShowLock {
         let Read { answer: lock, source } = with_locks(&self.common, async |locks| {
             Ok(locks.show(&self.name, self.read.apply_to(locks.client())?).await?)
         })?;
-        print_read(output, &text(&lock), &lock, source)?;
+        output.answer(&text(&lock), &lock, source)?;
         Ok(if lock.mode.is_some() { Exit::Done } else { Exit::CheckFailed })
     }
 }

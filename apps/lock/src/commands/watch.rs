@@ -3,13 +3,12 @@
 use std::time::Duration;
 
 use clap::Args;
-use paxos_actors::client::{ReadLevel, TopicFilter};
+use paxos_actors::client::{ClientError, Read, ReadLevel, TopicFilter, Watched};
 use paxos_actors::service::Position;
+use paxos_app::block_on;
 use paxos_app::exit::Exit;
-use paxos_app::internal::{block_on, while_read, with_outage_reports};
 use paxos_app::options::Common;
 use paxos_app::output::Output;
-use paxos_net::{ClientError, Read, Watched};
 use serde::Serialize;
 use tokio::time::sleep;
 
@@ -79,9 +78,9 @@ impl WatchLock {
     /// # Errors
     /// If the cluster does not answer the first request, or on a permanent error later.
     pub fn run(&self, output: &Output) -> anyhow::Result<Exit> {
-        block_on(while_read(async {
+        block_on(output.while_read(async {
             let locks = LockClient::new(self.common.client()?);
-            with_outage_reports(locks.client(), output, self.watch(&locks, output)).await
+            output.with_outage_reports(locks.client(), self.watch(&locks, output)).await
         }))
     }
 

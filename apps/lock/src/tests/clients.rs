@@ -56,18 +56,15 @@ fn cli5_a_client_with_an_evicted_session_gets_session_expired_and_runs_nothing()
     let mut scenario = Scenario::new();
     let a = scenario.open();
     let command = acquire(a, "x");
-    let bytes = Bytes::from(postcard::to_stdvec(&command).unwrap());
-    let sequence = scenario.sequences[0] + 1;
-    let run = Operation::Run { session: SessionId(1), sequence, command: bytes };
-    assert!(matches!(scenario.operate(0, run.clone()), Outcome::Replied(_)));
-    scenario.sequences[0] = sequence;
+    scenario.run(&command).unwrap();
+    let sequence = scenario.sequences[0];
     scenario.release(a, "x", 1).unwrap();
     // Opening the maximum number of new sessions evicts the sessions that were idle longest.
     let max = scenario.driver.replica.configurations().newest().1.sessions.max;
     for _ in 0..max {
-        scenario.operate(0, Operation::Open);
+        scenario.driver.open_session(IDENTITIES[0]);
     }
-    let rejection = rejected(scenario.operate(0, run));
+    let rejection = scenario.send(0, sequence, &command).unwrap_err();
     assert!(matches!(rejection, Rejection::SessionExpired { .. }), "{rejection:?}");
     // The command was not executed again.
     assert_eq!(scenario.holder("x"), None);
@@ -85,9 +82,7 @@ fn d11_a_late_copy_of_a_command_of_a_closed_session_has_no_effect() {
     assert_ne!(a, b);
     // The late copy has an old sequence number. A new command with the same content names a closed
     // session.
-    let bytes = Bytes::from(postcard::to_stdvec(&acquire).unwrap());
-    let copy = Operation::Run { session: SessionId(1), sequence, command: bytes };
-    assert!(matches!(rejected(scenario.operate(0, copy)), Rejection::BadSequence { .. }));
+    assert!(matches!(scenario.send(0, sequence, &acquire), Err(Rejection::BadSequence { .. })));
     assert_eq!(scenario.run(&acquire), Err(LockServiceError::SessionExpired { session: a }));
     assert_eq!(scenario.holder("x"), None);
 }

@@ -1,7 +1,7 @@
 //! Known faults of other lock services, see `tests/docs/faults.md`.
 
-use paxos_core::internal::Origin;
-use paxos_core::{NodeId, Value};
+use std::cell::Cell;
+use std::rc::Rc;
 
 use super::repetitions::short_or_full;
 use super::*;
@@ -126,7 +126,7 @@ fn f6_tokens_rise_across_snapshots_leaders_and_memberships() {
         match round % 4 {
             0 => scenario.driver.restart(),
             1 => scenario.change_leader(),
-            2 => change_membership(&mut scenario),
+            2 => scenario.driver.change_membership(|_| {}),
             _ => {}
         }
         let Ok(LockState::Held(token)) = scenario.acquire(a, "x") else { panic!("it is free") };
@@ -135,18 +135,6 @@ fn f6_tokens_rise_across_snapshots_leaders_and_memberships() {
         scenario.release(a, "x", last).unwrap();
         scenario.renew(a).unwrap();
     }
-}
-
-fn change_membership(scenario: &mut Scenario) {
-    let configurations = scenario.driver.replica.configurations();
-    let (base, newest) = configurations.newest();
-    let change = Box::new(paxos_core::internal::Reconfigure {
-        base: *base,
-        membership: newest.clone(),
-        origin: Origin { node: NodeId(1), incarnation: 1, number: 0 },
-        by: "admin/1".to_owned(),
-    });
-    scenario.driver.apply(Value::Reconfigure(change));
 }
 
 #[test]
@@ -182,7 +170,7 @@ fn d12_sessions_expire_by_replicated_time() {
     assert_eq!(scenario.driver.replica.time(), Time(SPAN));
     scenario.driver.stamp.0 += SPAN - 1;
     assert!(scenario.holder("x").is_some());
-    let mut other = Replica::<LockServiceV2>::restore(&scenario.driver.replica.snapshot()).unwrap();
+    let mut other = scenario.driver.restored().replica;
     scenario.advance(1);
     assert_eq!(scenario.holder("x"), None);
     other.apply_missing(&scenario.driver.log).unwrap();
@@ -253,4 +241,25 @@ fn list_returns_held_locks_in_order_of_names() {
     assert_eq!(list("a/", "a/1"), "a/3");
     assert_eq!(list("", "a/3"), "b");
     assert_eq!(list("c", ""), "");
+}
+
+#[test]
+fn tokens_rise_in_a_cluster_despite_faults() {
+    let last = Rc::new(Cell::new(Token(0)));
+    let seen = Rc::clone(&last);
+    paxos_testkit::cluster::<LockServiceV2>()
+        .caller(async move |client, _| {
+            let open = LockCommand::Open { times: TERMS, client: ClientInfo::default() };
+            let Ok(Ok(Done::Opened(session))) = client.execute(&open).await else { return };
+            let earlier = last.get();
+            let reply = client.execute(&acquire(session, "x")).await;
+            if let Ok(Ok(Done::State(LockState::Held(token)))) = reply {
+                assert!(token > earlier, "{token:?} after {earlier:?}");
+                last.set(token.max(last.get()));
+            }
+            client.execute(&LockCommand::Close { session }).await.ok();
+        })
+        .eventually(move |_| seen.get() > Token(1))
+        .seeds([0])
+        .run();
 }

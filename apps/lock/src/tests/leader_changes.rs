@@ -1,6 +1,8 @@
 //! Sessions expire although the leader keeps changing, and never too early.
 
-use paxos_core::{Context, FrameworkVersion, Random, Slot};
+use paxos_actors::Context;
+use paxos_actors::service::{FrameworkVersion, Slot};
+use paxos_testkit::Random;
 
 use super::repetitions::short_or_full;
 use super::*;

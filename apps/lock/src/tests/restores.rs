@@ -1,6 +1,7 @@
 //! Grants, tokens and sessions of a cluster that was restored, or whose disks have gone back.
 
-use paxos_core::{Context, Slot};
+use paxos_actors::Context;
+use paxos_actors::service::Slot;
 
 use super::*;
 
@@ -173,11 +174,11 @@ fn numbers_at(scenario: &mut Scenario, date: Duration) -> (u64, u64) {
 fn numbers_rise_after_all_disks_have_gone_back() {
     let date = Duration::from_micros(FIRST);
     let mut scenario = Scenario::new();
-    let disk = scenario.driver.replica.snapshot();
+    let disk = scenario.driver.restored().replica;
     assert_eq!(numbers_at(&mut scenario, date), (FIRST, FIRST));
     assert_eq!(numbers_at(&mut scenario, date), (FIRST + 1, FIRST + 1));
 
-    scenario.driver.replica = Replica::restore(&disk).unwrap();
+    scenario.driver.replica = disk;
     scenario.sequences = [0; 3];
     let later = date + Duration::from_secs(1);
     assert_eq!(numbers_at(&mut scenario, later), (FIRST + SECOND, FIRST + SECOND));

@@ -43,12 +43,7 @@ fn only_the_holder_withdraws_a_start_and_only_its_own() {
     let mut scenario = Scenario::new();
     let withdraw = |scenario: &mut Scenario, session| {
         let command = LockCommand::WithdrawStart { session, name: "job".to_owned() };
-        let command = Bytes::from(postcard::to_stdvec(&command).unwrap());
-        scenario.sequences[0] += 1;
-        let sequence = scenario.sequences[0];
-        let outcome =
-            scenario.operate(0, Operation::Run { session: SessionId(1), sequence, command });
-        assert!(matches!(outcome, Outcome::Replied(_)), "{outcome:?}");
+        scenario.run(&command).ok();
     };
     let holder = scenario.open();
     let other = scenario.open();

@@ -9,7 +9,7 @@ use ratatui::text::{Line, Span};
 use ratatui::widgets::{Block, Paragraph, Row, Table, Wrap};
 
 use crate::cli::escape::escape_text;
-use crate::cli::timeline::grouped;
+use crate::cli::output::grouped;
 use crate::cli::timestamp::time_of_day;
 
 /// The number of slots in the column "last slots".

@@ -12,7 +12,7 @@ use anyhow::Context;
 use paxos_actors::internal::{DATA, Directory, StoredGate};
 use paxos_core::NodeId;
 use paxos_core::internal::{CommandPlace, GateOptions};
-use paxos_net::internal::SECRET_VARIABLES;
+use paxos_net::ClusterSecret;
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::process::{Child, Command};
 use tokio::time::sleep;
@@ -100,7 +100,7 @@ fn child_command() -> io::Result<Command> {
     command.arg0(words.next().unwrap_or_default()).args(words);
     command.arg(format!("--child-of={}", process::id()));
     // The secret belongs to another cluster.
-    for name in SECRET_VARIABLES {
+    for name in ClusterSecret::VARIABLES {
         command.env_remove(name);
     }
     Ok(command)

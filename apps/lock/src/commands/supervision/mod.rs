@@ -9,9 +9,9 @@ use std::process::ExitStatus;
 use std::time::Duration;
 
 use lock::{Guard, Loss};
-use paxos_actors::internal::Clock;
+use paxos_actors::Time;
+use paxos_actors::client::uptime;
 use paxos_app::output::Output;
-use paxos_core::Time;
 use rustix::process::Signal;
 use tokio::sync::mpsc::Receiver;
 use tokio::time::{Instant, sleep_until};
@@ -326,6 +326,6 @@ fn killed() -> ExitStatus {
 
 /// The end of the ttl on the clock of this machine. A delay in this function makes it earlier.
 fn ttl_end(guard: &Guard) -> Time {
-    let now = Clock::Machine.now();
+    let now = uptime();
     now.after(guard.left())
 }

@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
 use nix::unistd::{self, getsid};
+use paxos_actors::client::ClusterSecret;
 use rustix::process::Pid;
 
 use crate::commands::process_info::ProcessInfo;
@@ -47,7 +48,7 @@ fn list() -> io::Result<Vec<ProcessInfo>> {
     let mut ps = Command::new("ps");
     // With `comm`, macOS would give a path, or a name in parentheses if the process has just ended.
     let columns = ["pid=", "ppid=", "pgid=", "stat=", "ucomm="];
-    for name in paxos_net::internal::SECRET_VARIABLES {
+    for name in ClusterSecret::VARIABLES {
         ps.env_remove(name);
     }
     ps.arg("-A").args(columns.map(|column| ["-o", column]).concat());

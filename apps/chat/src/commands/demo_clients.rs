@@ -2,25 +2,24 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
+use load::demo::DemoCluster;
+use load::timeline::Timeline;
 use parking_lot::Mutex;
-use paxos_app::internal::Timeline;
-use paxos_core::NodeId;
-use paxos_net::internal::{Authority, Identity};
-use paxos_net::{Client, ClientConfig, ClientError, Credentials};
+use paxos_actors::client::{ClientConfig, ClientError};
+use paxos_actors::{Client, NodeId};
 use serde::Serialize;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use crate::client::say;
-use crate::cursor::RoomUpdate;
-use crate::follower::{Follower, FollowerEvent, Start};
-use crate::message::{ChatMessage, Line};
+use chat::client::say;
+use chat::cursor::RoomUpdate;
+use chat::follower::{Follower, FollowerEvent, Start};
+use chat::message::{ChatMessage, Line};
 
 /// Running clients that write to a room, each with its own certificate. Dropping this value aborts
 /// them.
@@ -41,23 +40,21 @@ pub struct WriterResults {
 }
 
 impl Writers {
-    /// Starts a client for each name, with a certificate signed by `authority`. Must be called
+    /// Starts a client for each name, with a certificate of its own. Must be called
     /// within a tokio runtime.
     ///
     /// # Errors
     /// If a certificate or client cannot be created.
     pub fn start(
         names: &[&'static str],
-        authority: &Path,
+        cluster: &DemoCluster,
         config: &ClientConfig,
         room: &'static str,
     ) -> anyhow::Result<Writers> {
-        let authority = Authority::load(authority)?;
         let results = Arc::default();
         let mut working = JoinSet::new();
         for name in names {
-            let identity = Identity::client(config.cluster, name)?;
-            let credentials = Credentials::of_leaf(&authority.issue(&identity)?)?;
+            let credentials = cluster.credentials(name)?;
             let client = Client::new(ClientConfig { credentials, ..config.clone() })?;
             working.spawn(write(client, name, room, Arc::clone(&results)));
         }

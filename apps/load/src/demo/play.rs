@@ -5,14 +5,12 @@ use std::env;
 use std::pin::pin;
 
 use anyhow::anyhow;
+use paxos_app::internal::{ActionKind, BrokenNodes, Dashboard, DemoAction, DemoReport, REQUEST};
 use paxos_net::Client;
 use ratatui::crossterm::event::KeyCode;
 use tokio::sync::mpsc;
 
 use crate::demo::DemoCluster;
-use crate::local_cluster::action::{ActionKind, BrokenNodes, DemoAction};
-use crate::local_cluster::controls::{DemoReport, REQUEST};
-use crate::subcommands::dash::Dashboard;
 
 /// Maximum number of actions that wait. Further ones are refused.
 const ACTIONS_MAX: usize = 1;

@@ -4,8 +4,8 @@ use std::fmt::Display;
 use std::io;
 use std::time::{Duration, Instant};
 
-use crate::cli::escape::escape_text;
-use crate::cli::output::{Output, write_line};
+use paxos_app::internal::{escape_text, write_line};
+use paxos_app::output::Output;
 
 /// Prints events to stdout, each with the time since the start. Prints nothing with `-o json`, so
 /// that stdout contains only the result.
@@ -31,19 +31,6 @@ impl Timeline {
     }
 }
 
-/// Formats a number with commas between thousands: 12,345.
-pub fn grouped(number: u64) -> String {
-    let digits = number.to_string();
-    let mut text = String::new();
-    for (index, digit) in digits.chars().enumerate() {
-        if index > 0 && (digits.len() - index).is_multiple_of(3) {
-            text.push(',');
-        }
-        text.push(digit);
-    }
-    text
-}
-
 fn with_timestamp(elapsed: Duration, event: impl Display) -> String {
     format!("{:>8.3} s  {event}", elapsed.as_secs_f64())
 }
@@ -51,12 +38,6 @@ fn with_timestamp(elapsed: Duration, event: impl Display) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn grouped_separates_thousands() {
-        let texts = [0, 999, 1_000, 12_345, 1_234_567].map(grouped);
-        assert_eq!(texts, ["0", "999", "1,000", "12,345", "1,234,567"]);
-    }
 
     #[test]
     fn timestamps_are_aligned() {

@@ -6,15 +6,18 @@ use std::time::{Duration, Instant};
 
 use anyhow::bail;
 use paxos_actors::node::bootstrap::Preset;
+use paxos_app::block_on;
+use paxos_app::exit::{Exit, Fault};
+use paxos_app::internal::{Children, poll, table, unless_stopped};
+use paxos_app::output::Output;
 use paxos_core::{NodeId, StateMachine};
+use paxos_net::Credentials;
+use paxos_net::internal::{Authority, Identity};
 use tokio::time::sleep;
 
-use crate::cli::app::poll;
-use crate::cli::exit::{Exit, Fault};
-use crate::cli::output::Output;
-use crate::cli::timeline::{Timeline, grouped};
-use crate::local_cluster::children::{Children, Layout};
-use crate::subcommands::status::table;
+use crate::timeline::Timeline;
+
+pub use paxos_app::internal::{Layout, PolicyOptions, grouped, is_interactive, is_node_of_demo};
 
 /// Time limit for an election. Like the next one, it allows for a very slow machine.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(120);
@@ -61,6 +64,14 @@ pub struct DemoResult<'a> {
     pub after: (u64, u64),
     /// Whether the leader changed.
     pub changed: bool,
+}
+
+/// Runs a demo. A signal drops it, which stops its nodes and removes their folder.
+///
+/// # Errors
+/// The errors of the demo.
+pub fn run(demo: impl Future<Output = anyhow::Result<Exit>>) -> anyhow::Result<Exit> {
+    block_on(unless_stopped(demo))
 }
 
 impl DemoResult<'_> {
@@ -120,6 +131,16 @@ impl DemoCluster {
         let leader = children.leader_within(ELECTION_TIMEOUT).await?;
         timeline.print(format_args!("node {} leads", leader.0))?;
         Ok(DemoCluster { timeline, children, leader })
+    }
+
+    /// A new certificate for a client with this name.
+    ///
+    /// # Errors
+    /// If the name is invalid, or if the authority of the cluster cannot be read.
+    pub fn credentials(&self, name: &str) -> anyhow::Result<Credentials> {
+        let authority = Authority::load(&self.children.cluster_path().with_file_name("ca"))?;
+        let identity = Identity::client(self.children.cluster().cluster, name)?;
+        Ok(Credentials::of_leaf(&authority.issue(&identity)?)?)
     }
 
     /// Waits until the load has done `enough` operations, or until the time for this part is over.
