@@ -4,6 +4,7 @@ pub(crate) mod apply;
 mod backup_calls;
 mod deadline;
 pub mod gateway;
+mod guard;
 mod heartbeat_log;
 pub(crate) mod ingress;
 pub(crate) mod log;

@@ -6,8 +6,8 @@ use paxos_core::{Input, NodeId, Time};
 use paxos_net::internal::has_small_mtu;
 
 use super::GatewayActor;
-use super::link_survey::OwnLinks;
-use super::request_table::LeaderEvidence;
+use crate::actors::guard::leader_evidence::LeaderEvidence;
+use crate::actors::guard::link_survey::OwnLinks;
 use crate::runtime::messages::SurveyMessage;
 use crate::runtime::peers::Peers;
 use crate::runtime::rejoins;

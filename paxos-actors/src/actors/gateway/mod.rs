@@ -5,7 +5,6 @@
 mod command_queue;
 mod evidence;
 mod fair_queue;
-mod link_survey;
 mod pending;
 mod quorum_log;
 mod request_table;
@@ -34,13 +33,13 @@ use tokio::sync::oneshot;
 use tokio::task::yield_now;
 
 pub use crate::config::gateway_options::GatewayOptions;
-use link_survey::NodeSurvey;
 pub use pending::Source;
 use quorum_log::QuorumLog;
 pub use request_table::RequestTable;
 use request_table::{CommandCheck, GatewayAction};
 use schedule::Schedule;
 
+use crate::actors::guard::link_survey::NodeSurvey;
 use crate::actors::state::StoreRules;
 use crate::applier::watches::{refuse, send_replies};
 use crate::log::DiskSpace;

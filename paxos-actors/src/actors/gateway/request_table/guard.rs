@@ -17,10 +17,11 @@ use paxos_core::{LocalMessage, NodeId, Proposal, Slot, Time};
 use paxos_net::internal::{Call, Response};
 use paxos_net::protocol::Refused;
 
-use super::readiness::Readiness;
 use super::transfers::HeldTransfer;
-use super::{GatewayAction, LeaderEvidence, RequestTable};
+use super::{GatewayAction, RequestTable};
 use crate::actors::gateway::pending::{Connection, Pending};
+use crate::actors::guard::leader_evidence::LeaderEvidence;
+use crate::actors::guard::readiness::Readiness;
 
 /// The probe and the survey are repeated at this interval. No `Accept` is repeated for a chosen
 /// slot, and a round can be dropped.

@@ -21,7 +21,7 @@ const WRITE_TIME_MAX: Duration = Duration::from_secs(30);
 
 /// The part of one node in the surveys of the newest ballot. Pure, like a role.
 #[derive(Debug, Default)]
-pub(super) struct NodeSurvey {
+pub(crate) struct NodeSurvey {
     round: Option<SurveyRound>,
     /// For each peer: when the newest round that arrived from it began.
     heard: BTreeMap<NodeId, Time>,
@@ -35,25 +35,25 @@ pub(super) struct NodeSurvey {
 
 /// The messages that a node has to send after a round has arrived.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct SurveyReaction {
+pub(crate) struct SurveyReaction {
     /// The round goes to all peers.
-    pub(super) passes_on: bool,
+    pub(crate) passes_on: bool,
     /// An answer goes to the leader.
-    pub(super) answers: bool,
+    pub(crate) answers: bool,
 }
 
 /// The links of a node, as far as a survey cannot show them.
 #[derive(Debug, Default)]
-pub(super) struct OwnLinks {
+pub(crate) struct OwnLinks {
     /// The peers that send heartbeats.
-    pub(super) awaited: BTreeSet<NodeId>,
+    pub(crate) awaited: BTreeSet<NodeId>,
     /// The peers that only small packets reach.
-    pub(super) narrow: BTreeSet<NodeId>,
+    pub(crate) narrow: BTreeSet<NodeId>,
 }
 
 impl NodeSurvey {
     /// Makes this round the newest one, unless it is outdated. Returns whether it is new.
-    pub(super) fn begin(&mut self, round: SurveyRound) -> bool {
+    pub(crate) fn begin(&mut self, round: SurveyRound) -> bool {
         if self.round >= Some(round) {
             return false;
         }
@@ -67,7 +67,7 @@ impl NodeSurvey {
 
     /// A round has arrived. The node answers each round of the leader, and once more as soon as it
     /// has heard all peers. So a survey of a healthy cluster needs one round.
-    pub(super) fn on_round(
+    pub(crate) fn on_round(
         &mut self,
         from: NodeId,
         round: SurveyRound,
@@ -85,21 +85,21 @@ impl NodeSurvey {
     }
 
     /// The answer of this node; `None` before the first round.
-    pub(super) fn answer(&self, links: &OwnLinks, is_log_stalled: bool) -> Option<SurveyAnswer> {
+    pub(crate) fn answer(&self, links: &OwnLinks, is_log_stalled: bool) -> Option<SurveyAnswer> {
         let ballot = self.round?.ballot;
         let mut heard = self.heard.clone();
         heard.retain(|peer, _| !links.narrow.contains(peer));
         Some(SurveyAnswer { ballot, heard, is_log_stalled })
     }
 
-    pub(super) fn on_answer(&mut self, from: NodeId, answer: SurveyAnswer) {
+    pub(crate) fn on_answer(&mut self, from: NodeId, answer: SurveyAnswer) {
         if self.round.is_some_and(|round| round.ballot == answer.ballot) {
             self.answers.insert(from, answer);
         }
     }
 
     /// A node has reported this time for a write.
-    pub(super) fn on_write_time(&mut self, now: Time, node: NodeId, reported: Duration) {
+    pub(crate) fn on_write_time(&mut self, now: Time, node: NodeId, reported: Duration) {
         let reported = reported.min(WRITE_TIME_MAX);
         if self.write_times.get(&node).is_none_or(|(before, _)| reported >= *before) {
             let until = now.after(WRITE_TIME_KEPT + KEPT_WRITES * reported);
@@ -108,7 +108,7 @@ impl NodeSurvey {
     }
 
     /// The slowest recent write of this node or of one that votes, if that time has changed.
-    pub(super) fn slowest_write(
+    pub(crate) fn slowest_write(
         &mut self,
         now: Time,
         own: Duration,
@@ -121,12 +121,12 @@ impl NodeSurvey {
     }
 
     /// Forgets the nodes that are no longer peers.
-    pub(super) fn retain(&mut self, peers: &[NodeId]) {
+    pub(crate) fn retain(&mut self, peers: &[NodeId]) {
         self.heard.retain(|node, _| peers.contains(node));
         self.answers.retain(|node, _| peers.contains(node));
     }
 
-    pub(super) fn answers(&self) -> &BTreeMap<NodeId, SurveyAnswer> {
+    pub(crate) fn answers(&self) -> &BTreeMap<NodeId, SurveyAnswer> {
         &self.answers
     }
 }

@@ -29,13 +29,13 @@ pub(crate) struct LeaderEvidence {
 
 impl LeaderEvidence {
     /// The newest membership.
-    pub(super) fn present(&self) -> &Membership {
+    pub(crate) fn present(&self) -> &Membership {
         &self.configurations.newest().1
     }
 
     /// The conditions of the members, and the links that have worked since this time. With a
     /// `probe`, a member must have synced and learned that slot.
-    pub(super) fn since(&self, since: Time, probe: Option<Slot>) -> ClusterEvidence {
+    pub(crate) fn since(&self, since: Time, probe: Option<Slot>) -> ClusterEvidence {
         let mut evidence = ClusterEvidence::default();
         for (node, member) in &self.present().members {
             evidence.set_condition(*node, self.condition(*node, member.role, probe));
@@ -47,14 +47,14 @@ impl LeaderEvidence {
     }
 
     /// A second process with a wrong data directory must not displace a node that works.
-    pub(super) fn refuse_rejoin(&self, node: NodeId) -> Option<String> {
+    pub(crate) fn refuse_rejoin(&self, node: NodeId) -> Option<String> {
         let runs = node == self.me || self.recent_heartbeat(node).is_some();
         let text = || format!("node {} still runs as another process: stop one of them", node.0);
         self.rejoin_obstacle.clone().or_else(|| runs.then(text))
     }
 
     /// The first slot that a peer did not know at its last heartbeat.
-    pub(super) fn progress_of(&self, node: NodeId) -> Slot {
+    pub(crate) fn progress_of(&self, node: NodeId) -> Slot {
         self.heartbeats.get(&node).map_or(Slot::FIRST, |last| last.next)
     }
 
