@@ -1,66 +1,90 @@
-//! Collects the evidence for the guard, and takes part in the surveys of links.
+//! Drives the [guard](crate::actors::guard): collects its evidence, sends its messages, and
+//! passes its verdicts to the request table.
 
 use actix::{Context, Handler};
-use paxos_core::internal::{LinkMeasurement, SurveyAnswer, SurveyRound, UpkeepMessage};
-use paxos_core::{Input, NodeId, Time};
+use paxos_core::internal::{LinkMeasurement, SurveyRound, UpkeepMessage};
+use paxos_core::{Ballot, Input, NodeId, Time};
 use paxos_net::internal::has_small_mtu;
 
 use super::GatewayActor;
 use crate::actors::guard::leader_evidence::LeaderEvidence;
 use crate::actors::guard::link_survey::OwnLinks;
+use crate::actors::guard::{GuardMessages, GuardVerdict, GuardedChange};
 use crate::runtime::messages::SurveyMessage;
 use crate::runtime::peers::Peers;
 use crate::runtime::rejoins;
 
 impl GatewayActor {
-    /// Lets the guard decide about waiting changes and transfers.
+    /// Lets the guard decide about the first waiting change and the first transfer. Call it before
+    /// each tick of the table, which would refuse an expired request without the reason.
     pub(super) fn guard_requests(&mut self, now: Time) {
-        let Some(peers) = self.router.peers.get() else { return };
-        if !self.request_table.has_request_to_guard() {
+        let Some(ballot) = self.ballot.filter(|ballot| ballot.node == self.router.me) else {
             return;
+        };
+        let router = self.router.clone();
+        let Some(peers) = router.peers.get() else { return };
+        if let Some(change) = self.request_table.first_change() {
+            let evidence = self.evidence(peers, ballot, Some(&change));
+            match self.guard.check_change(now, &change, &evidence) {
+                GuardVerdict::Pass(()) => self.request_table.decide_change(Ok(())),
+                GuardVerdict::Refuse(why) => self.request_table.decide_change(Err(why)),
+                GuardVerdict::Wait(messages) => self.send_for_guard(peers, messages),
+            }
         }
+        if let Some(transfer) = self.request_table.first_transfer() {
+            let evidence = self.evidence(peers, ballot, None);
+            match self.guard.check_transfer(now, transfer, &evidence) {
+                GuardVerdict::Pass(to) => self.request_table.decide_transfer(Ok(to)),
+                GuardVerdict::Refuse(why) => self.request_table.decide_transfer(Err(why)),
+                GuardVerdict::Wait(messages) => self.send_for_guard(peers, messages),
+            }
+        }
+    }
+
+    fn evidence(
+        &self,
+        peers: &Peers,
+        ballot: Ballot,
+        change: Option<&GuardedChange>,
+    ) -> LeaderEvidence {
         let known = peers.known();
         let obstacle = |node| rejoins::obstacle(&self.router, &known, node);
-        let links = self.own_links(peers);
-        let mut answers = self.survey.answers().clone();
-        answers.extend(self.own_answer(&links).map(|answer| (self.router.me, answer)));
         let measured = self.router.upkeep.status().links.clone();
         let farthest = measured.links().values().map(LinkMeasurement::distance).max();
-        let evidence = LeaderEvidence {
-            me: self.router.me,
-            rejoin_obstacle: self.request_table.rejoining_node().and_then(obstacle),
+        LeaderEvidence {
+            ballot,
+            rejoin_obstacle: change.and_then(GuardedChange::rejoining_node).and_then(obstacle),
             configurations: known.configurations,
             next: self.next,
             reached: self.reached.clone(),
             heartbeats: peers.last_heartbeats(),
-            answers,
+            links: self.own_links(peers),
             report_time: farthest.unwrap_or_default() + self.heartbeat_interval,
             pace: self.router.slot_time() + self.heartbeat_interval,
-        };
-        self.request_table.guard_requests(now, &evidence);
+        }
     }
 
-    /// Sends a new round to all peers, if this node still leads.
-    pub(super) fn begin_survey(&mut self, began: Time) {
-        let Some(peers) = self.router.peers.get() else { return };
-        if let Some(ballot) = self.ballot.filter(|ballot| ballot.node == self.router.me) {
-            let round = SurveyRound { ballot, began };
-            self.survey.begin(round);
-            self.survey.retain(&peers.links.peers());
+    fn send_for_guard(&mut self, peers: &Peers, messages: GuardMessages) {
+        if let Some(round) = messages.round {
+            self.guard.survey.retain(&peers.links.peers());
             self.send_to_all(peers, round);
+        }
+        if let Some(probe) = messages.probe {
+            self.router.send_local(probe);
         }
     }
 
     fn on_round(&mut self, from: NodeId, round: SurveyRound) {
         let Some(peers) = self.router.peers.get() else { return };
         let links = self.own_links(peers);
-        let reaction = self.survey.on_round(from, round, &links);
+        let reaction = self.guard.survey.on_round(from, round, &links);
         if reaction.passes_on {
-            self.survey.retain(&peers.links.peers());
+            self.guard.survey.retain(&peers.links.peers());
             self.send_to_all(peers, round);
         }
         if reaction.answers
-            && let Some(answer) = self.own_answer(&links)
+            && let Some(answer) =
+                self.guard.survey.answer(&links, self.router.gauges.is_log_stalled())
         {
             peers.links.send(round.ballot.node, &UpkeepMessage::Surveyed(answer).into());
         }
@@ -81,14 +105,10 @@ impl GatewayActor {
         let Some(peers) = self.router.peers.get() else { return };
         let own = self.router.gauges.slow_write_time();
         if let Some(slowest) =
-            self.survey.slowest_write(now, own, |node| peers.needs_votes_of(node))
+            self.guard.survey.slowest_write(now, own, |node| peers.needs_votes_of(node))
         {
             self.router.send_to_roles(Input::WriteTime(slowest));
         }
-    }
-
-    fn own_answer(&self, links: &OwnLinks) -> Option<SurveyAnswer> {
-        self.survey.answer(links, self.router.gauges.is_log_stalled())
     }
 
     fn own_links(&self, peers: &Peers) -> OwnLinks {
@@ -113,12 +133,12 @@ impl Handler<SurveyMessage> for GatewayActor {
             SurveyMessage::Round { from, round, write_time } => {
                 self.on_round(from, round);
                 let now = self.router.clock.now();
-                self.survey.on_write_time(now, from, write_time);
+                self.guard.survey.on_write_time(now, from, write_time);
                 let own = self.router.gauges.steady_write_time();
-                self.survey.on_write_time(now, self.router.me, own);
+                self.guard.survey.on_write_time(now, self.router.me, own);
                 self.update_write_time(now);
             }
-            SurveyMessage::Answer(from, answer) => self.survey.on_answer(from, answer),
+            SurveyMessage::Answer(from, answer) => self.guard.survey.on_answer(from, answer),
         }
     }
 }

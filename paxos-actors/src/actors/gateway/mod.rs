@@ -39,7 +39,7 @@ pub use request_table::RequestTable;
 use request_table::{CommandCheck, GatewayAction};
 use schedule::Schedule;
 
-use crate::actors::guard::link_survey::NodeSurvey;
+use crate::actors::guard::ChangeGuard;
 use crate::actors::state::StoreRules;
 use crate::applier::watches::{refuse, send_replies};
 use crate::log::DiskSpace;
@@ -83,7 +83,7 @@ pub struct GatewayActor {
     leader: Arc<AtomicU64>,
     /// The ballot of that leader.
     ballot: Option<Ballot>,
-    survey: NodeSurvey,
+    guard: ChangeGuard,
     heartbeat_interval: Duration,
     quorum_log: QuorumLog,
     /// The nodes with a recent heartbeat.
@@ -107,8 +107,7 @@ impl GatewayActor {
     ) -> Self {
         let mut request_table = RequestTable::new(router.me, router.incarnation, options)
             .with_command_check(check_command)
-            .with_batch_delay()
-            .with_guarded_transfers();
+            .with_batch_delay();
         request_table.set_forming(is_forming(&genesis));
         if router.actors.state.is_none() {
             request_table = request_table.without_state(genesis.replicas().collect());
@@ -124,7 +123,7 @@ impl GatewayActor {
             next,
             leader,
             ballot: None,
-            survey: NodeSurvey::default(),
+            guard: ChangeGuard::default(),
             heartbeat_interval: Duration::ZERO,
             quorum_log: QuorumLog::default(),
             reached: BTreeSet::new(),
@@ -160,6 +159,9 @@ impl GatewayActor {
             && self.request_table.begin_gathering(ticket)
         {
             self.gather_reads(context);
+        }
+        if let Effect::Proposed { ticket, slot } = effect {
+            self.guard.on_proposed(now, ticket, slot);
         }
         let is_new = match &effect {
             Effect::LeaderChanged(change) => self.record_leader_change(change),
@@ -250,7 +252,6 @@ impl GatewayActor {
                 GatewayAction::RejectWatchers(why) => {
                     self.router.send_to_state_machine(ApplyInput::RejectWatchers(why));
                 }
-                GatewayAction::Survey(began) => self.begin_survey(began),
                 GatewayAction::Relay(to, relay) => self.relay(to, relay),
                 GatewayAction::Serve(caller, id, call) => self.serve(caller, id, call, context),
                 GatewayAction::Reply(Source::Client(caller), response) => {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use paxos_core::internal::Reconfigure;
+use paxos_core::internal::{Origin, Reconfigure};
 use paxos_core::{NodeId, ReadLevel, Time};
 use paxos_net::internal::{
     Call, Caller, ClientRequest, Forwarded, Response, Unavailable, is_admin,
@@ -68,6 +68,13 @@ impl Pending {
     /// Whether it is a membership change that is not forced.
     pub(super) fn needs_guard(&self) -> bool {
         matches!(&self.call, Call::Reconfigure(request) if !request.is_forced)
+    }
+
+    /// The membership change that it asks for, as it is proposed.
+    pub(super) fn change(&self, origin: Origin) -> Option<Reconfigure> {
+        let Call::Reconfigure(request) = &self.call else { return None };
+        let membership = request.membership.clone();
+        Some(Reconfigure { base: request.base, membership, origin, by: self.identity.to_string() })
     }
 
     /// Whether the request needs a leader, not only the state of this node.

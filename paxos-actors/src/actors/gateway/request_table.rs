@@ -3,14 +3,14 @@
 //! A request within the `quota` waits in the `queues`. Once a leader is known, it moves to one of
 //! `batches`, `reads`, `relays` and `transfers`. It leaves that part with its response, or returns
 //! to the queues. Each part owns its state; the table moves requests between the parts and creates
-//! the actions. A membership change or a transfer also has to pass the `guard`. During a
-//! snapshot, the `detour` moves the reads of a follower to the `relays`.
+//! the actions. A membership change or a transfer first waits for a verdict of the
+//! [guard](crate::actors::guard). During a snapshot, the `detour` moves the reads of a follower to
+//! the `relays`.
 
 mod batch_delay;
 mod batches;
 mod detour;
 mod freshness;
-mod guard;
 mod leader_view;
 mod overflow;
 mod paths;
@@ -20,13 +20,14 @@ mod quota;
 mod reads;
 mod relays;
 mod session_pacer;
+mod tickets;
 mod transfers;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use paxos_core::internal::{AcceptedEncodings, ElectionPhase, Origin, Outcome};
+use paxos_core::internal::{AcceptedEncodings, ElectionPhase, Outcome};
 use paxos_core::service::batch::COMMAND_MAX;
 use paxos_core::{Effect, LeaderChange, LocalMessage, NodeId, ReadLevel, Rejection, Slot, Time};
 use paxos_net::internal::{
@@ -35,6 +36,7 @@ use paxos_net::internal::{
 use paxos_net::protocol::Refused;
 
 use super::pending::{AdmissionKind, Connection, Pending, Source};
+use crate::actors::guard::{GuardedChange, GuardedTransfer};
 use crate::config::gateway_options::GatewayOptions;
 use crate::log::known_commands::KnownCommands;
 use crate::runtime::admission::LogCapacity;
@@ -43,7 +45,6 @@ use batch_delay::BatchDelay;
 use batches::Batches;
 use detour::Detour;
 use freshness::Freshness;
-use guard::ChangeProbe;
 use leader_view::{LeaderContact, LeaderView};
 pub use proposals::CommandCheck;
 use proposals::ProposalBuilder;
@@ -51,11 +52,8 @@ use queues::RequestQueues;
 use quota::RequestQuota;
 use reads::Reads;
 use relays::{RelayBuilder, Relays};
+use tickets::Tickets;
 use transfers::Transfers;
-
-/// The lower bits of a ticket count within a run of the node, the bits above hold the run.
-/// They wrap around in later lives. The runs of two successive lives stay over 6 million apart.
-const RUN_SHIFT: u32 = 40;
 
 /// Maximum waiting time of a request in ms.
 const TIMEOUT_MAX_MS: u64 = 60_000;
@@ -77,8 +75,6 @@ pub enum GatewayAction {
     Watch(WatchRequest),
     /// Reject all waiting watchers, because this node reaches no leader.
     RejectWatchers(Unavailable),
-    /// Begin a round of the survey of links, with this time.
-    Survey(Time),
     /// Relay requests or responses to the gateway of another node.
     Relay(NodeId, Relay),
     /// Send a response.
@@ -92,7 +88,6 @@ pub enum GatewayAction {
 #[derive(Debug)]
 pub struct RequestTable {
     me: NodeId,
-    incarnation: u64,
     /// The nodes that store the state, if this node does not.
     remote_replicas: Option<Vec<NodeId>>,
     /// `false` after a fork.
@@ -111,11 +106,7 @@ pub struct RequestTable {
     freshness: Freshness,
     relays: Relays,
     transfers: Transfers,
-    probe: Option<ChangeProbe>,
-    /// When the last round of the survey of links began.
-    surveyed: Option<Time>,
-    /// Batches, reads and relays share one sequence of tickets.
-    last_ticket: u64,
+    tickets: Tickets,
     /// No request expires before this time.
     expires: Option<Time>,
     /// The time of the last input, if waiting requests were not sent since.
@@ -129,7 +120,6 @@ impl RequestTable {
     pub fn new(me: NodeId, incarnation: u64, options: GatewayOptions) -> Self {
         RequestTable {
             me,
-            incarnation,
             remote_replicas: None,
             serves: true,
             is_forming: false,
@@ -143,10 +133,7 @@ impl RequestTable {
             freshness: Freshness::default(),
             relays: Relays::default(),
             transfers: Transfers::default(),
-            probe: None,
-            surveyed: None,
-            // Tickets are unique across restarts, so that a response to an earlier run is ignored.
-            last_ticket: incarnation << RUN_SHIFT,
+            tickets: Tickets::new(me, incarnation),
             expires: None,
             batch_delay: None,
             unsent: None,
@@ -217,13 +204,6 @@ impl RequestTable {
     /// [`RequestTable::end_turn`] whenever the table needs it.
     pub(crate) fn with_batch_delay(self) -> Self {
         RequestTable { batch_delay: Some(BatchDelay::default()), ..self }
-    }
-
-    /// Lets leadership transfers wait until the driver has checked them with
-    /// [`RequestTable::guard_requests`].
-    pub(crate) fn with_guarded_transfers(mut self) -> Self {
-        self.transfers.are_guarded = true;
-        self
     }
 
     /// Whether commands wait for [`RequestTable::end_turn`].
@@ -324,12 +304,7 @@ impl RequestTable {
     /// Handles an effect of a role on this node that concerns clients.
     pub fn on_effect(&mut self, now: Time, effect: Effect) {
         match effect {
-            Effect::Proposed { ticket, slot } => {
-                self.batches.set_slot(ticket, slot);
-                if let Some(probe) = &mut self.probe {
-                    probe.add_slot(now, ticket, slot);
-                }
-            }
+            Effect::Proposed { ticket, slot } => self.batches.set_slot(ticket, slot),
             Effect::Refuse { ticket, .. } => {
                 // Nothing was logged. The requests wait for a new leader.
                 self.queues.requeue(self.batches.take(ticket));
@@ -402,9 +377,40 @@ impl RequestTable {
     pub fn ask_progress(&mut self, now: Time) {
         let Some(leader) = self.leader.node() else { return };
         if !self.freshness.asked_recently(now) {
-            let ticket = self.next_ticket();
+            let ticket = self.tickets.take();
             self.freshness.on_question(now, ticket);
             self.request_confirmation(ticket, ReadLevel::Lease, leader);
+        }
+    }
+
+    /// The next membership change for the guard, if this node could propose it now.
+    pub(super) fn first_change(&mut self) -> Option<GuardedChange> {
+        if self.leader.node() != Some(self.me) || !self.proposals.is_log_open() {
+            return None;
+        }
+        self.queues.first_change(&mut self.tickets)
+    }
+
+    /// Lets [`RequestTable::first_change`] join the commands, or refuses it.
+    pub(super) fn decide_change(&mut self, verdict: Result<(), Refused>) {
+        let Some(pending) = self.queues.take_first_change() else { return };
+        match verdict {
+            Ok(()) => self.queues.commands().push_back(pending),
+            Err(why) => self.finish(pending, Response::Refused(why)),
+        }
+    }
+
+    /// The next transfer for the guard.
+    pub(super) fn first_transfer(&self) -> Option<GuardedTransfer> {
+        self.transfers.first_guarded()
+    }
+
+    /// Starts [`RequestTable::first_transfer`] with this successor, or refuses it.
+    pub(super) fn decide_transfer(&mut self, verdict: Result<Option<NodeId>, Refused>) {
+        let Some(pending) = self.transfers.take_first_guarded() else { return };
+        match verdict {
+            Ok(to) => self.actions.push(GatewayAction::Send(self.transfers.start(pending, to))),
+            Err(why) => self.finish(pending, Response::Refused(why)),
         }
     }
 
@@ -555,7 +561,7 @@ impl RequestTable {
         }
         self.expires = Some(self.expires.map_or(deadline, |known| known.min(deadline)));
         if let Call::Query { level: ReadLevel::Stale, next, .. } = pending.call {
-            let ticket = self.next_ticket();
+            let ticket = self.tickets.take();
             self.actions.push(GatewayAction::Query(self.reads.add_stale(ticket, next, pending)));
             self.ask_progress(now);
         } else {
@@ -601,8 +607,8 @@ impl RequestTable {
         }
     }
 
-    /// Answers the requested transfers that are complete. Starts the others if this node leads;
-    /// otherwise they stay queued for a relay.
+    /// Answers the requested transfers that are complete. The others go to the guard if this node
+    /// leads; otherwise they stay queued for a relay.
     fn start_transfers(&mut self, now: Time, leader: NodeId) {
         let is_complete = |pending: &Pending| transfers::is_complete(pending, leader);
         let requests = if leader == self.me {
@@ -613,8 +619,7 @@ impl RequestTable {
         for pending in requests {
             match pending.call {
                 Call::Transfer { to, .. } if !is_complete(&pending) => {
-                    let message = self.transfers.request(now, pending, to);
-                    self.actions.extend(message.map(GatewayAction::Send));
+                    self.transfers.add(now, pending, to);
                 }
                 _ => self.finish(pending, Response::Leader { leader }),
             }
@@ -639,8 +644,7 @@ impl RequestTable {
             }
         }
         while let Some(queue) = self.batches.next_queue(now, self.queues.commands()) {
-            let ticket = self.last_ticket + 1;
-            let origin = Origin { node: self.me, incarnation: self.incarnation, number: ticket };
+            let origin = self.tickets.origin(self.tickets.peek());
             let mut rejected = Vec::new();
             let gathered =
                 self.proposals.gather(queue, self.batches.growth(), origin, &mut rejected);
@@ -648,7 +652,7 @@ impl RequestTable {
                 self.finish(pending, Response::Refused(why));
             }
             let Some((proposal, requests)) = gathered else { continue };
-            self.last_ticket = ticket;
+            let ticket = self.tickets.take();
             self.batches.add(now, ticket, requests);
             self.actions.push(GatewayAction::Send(LocalMessage::Propose { ticket, proposal }));
         }
@@ -667,7 +671,7 @@ impl RequestTable {
                 reads::level(pending) == Some(level) && !(has_detour && detour::may_relay(pending))
             });
             if !requests.is_empty() {
-                let ticket = self.next_ticket();
+                let ticket = self.tickets.take();
                 self.reads.add_group(now, ticket, level, asked_node, requests);
                 self.request_confirmation(ticket, level, leader);
             }
@@ -700,7 +704,7 @@ impl RequestTable {
             } else if pending.call.needs_admin() {
                 self.finish(pending, Response::Refused(Refused::NotLeader { leader }));
             } else {
-                let id = self.next_ticket();
+                let id = self.tickets.take();
                 if let Some(full) = builder.push(self.relays.add(now, id, leader, pending)) {
                     self.actions.push(GatewayAction::Relay(leader, full));
                 }
@@ -761,10 +765,8 @@ impl RequestTable {
         self.leader.on_change(now, change.leader.map(|ballot| ballot.node));
         self.unsent = Some(now);
         // The members may no longer be what the guard has found.
-        self.probe = None;
-        let approved = self.queues.commands().remove(Pending::needs_guard);
-        self.queues.requeue(approved);
-        self.queues.requeue(self.transfers.take_held());
+        self.queues.void_verdicts();
+        self.queues.requeue(self.transfers.take_guarded());
         let Some(leader) = self.leader.node() else { return };
         for pending in self.transfers.remove(|_| true) {
             match transfers::outcome(self.me, leader, change) {
@@ -861,11 +863,6 @@ impl RequestTable {
             .chain(self.transfers.iter())
             .map(|pending| pending.deadline)
             .min()
-    }
-
-    fn next_ticket(&mut self) -> u64 {
-        self.last_ticket += 1;
-        self.last_ticket
     }
 
     fn reply(&mut self, source: Source, id: u64, response: Response) {

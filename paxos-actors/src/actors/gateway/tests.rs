@@ -32,6 +32,7 @@ mod alone;
 mod detour;
 mod large_commands;
 mod log_capacity;
+mod procedures;
 mod reads;
 mod relays;
 mod stateless;
@@ -654,13 +655,13 @@ fn a_command_that_expired_during_a_pause_is_not_sent_before_the_next_tick() {
 #[test]
 fn only_a_node_can_ask_for_a_rejoin_and_only_for_its_own() {
     let rejoining = |identity: &str, is_rejoin, is_forced| {
-        let mut table = table(GatewayOptions::default());
+        let mut table = table_led_by(ME);
         let checked = MembershipRequest::checked(Slot(1), membership());
         let call =
             Call::Reconfigure(Box::new(MembershipRequest { is_forced, is_rejoin, ..checked }));
         let caller = Caller { identity: identity.into(), ..caller() };
         table.requests(Time(0), caller, vec![ClientRequest { id: 1, timeout_ms: 1000, call }]);
-        (table.rejoining_node(), table.waiting())
+        (table.first_change().and_then(|change| change.rejoining_node()), table.waiting())
     };
     assert_eq!(rejoining("peer/3", true, false), (Some(NodeId(3)), 1));
     assert_eq!(rejoining("peer/3", false, false), (None, 0));

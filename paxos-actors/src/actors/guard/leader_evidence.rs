@@ -4,12 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use paxos_core::internal::{ClusterEvidence, Heartbeat, Life, NodeCondition, SurveyAnswer};
-use paxos_core::{Configurations, MemberRole, Membership, NodeId, Slot, Time};
+use paxos_core::{Ballot, Configurations, MemberRole, Membership, NodeId, Slot, Time};
+
+use super::link_survey::OwnLinks;
 
 /// What the leader knows about its cluster.
 #[derive(Debug)]
 pub(crate) struct LeaderEvidence {
-    pub(crate) me: NodeId,
+    /// The ballot under which this node leads.
+    pub(crate) ballot: Ballot,
     pub(crate) configurations: Configurations,
     /// The first slot that this node has not applied.
     pub(crate) next: Slot,
@@ -17,8 +20,7 @@ pub(crate) struct LeaderEvidence {
     pub(crate) reached: BTreeSet<NodeId>,
     /// The last heartbeat of each peer.
     pub(crate) heartbeats: BTreeMap<NodeId, Heartbeat>,
-    /// The last answer of each node in the survey of links, including that of this node.
-    pub(crate) answers: BTreeMap<NodeId, SurveyAnswer>,
+    pub(crate) links: OwnLinks,
     /// See [`NodeStatus::pace`](paxos_net::NodeStatus::pace).
     pub(crate) pace: Duration,
     /// The time for a message to the farthest peer, and for its next heartbeat.
@@ -28,18 +30,28 @@ pub(crate) struct LeaderEvidence {
 }
 
 impl LeaderEvidence {
+    pub(super) fn me(&self) -> NodeId {
+        self.ballot.node
+    }
+
     /// The newest membership.
-    pub(crate) fn present(&self) -> &Membership {
+    pub(super) fn present(&self) -> &Membership {
         &self.configurations.newest().1
     }
 
     /// The conditions of the members, and the links that have worked since this time. With a
     /// `probe`, a member must have synced and learned that slot.
-    pub(crate) fn since(&self, since: Time, probe: Option<Slot>) -> ClusterEvidence {
+    pub(super) fn since(
+        &self,
+        answers: &BTreeMap<NodeId, SurveyAnswer>,
+        since: Time,
+        probe: Option<Slot>,
+    ) -> ClusterEvidence {
         let mut evidence = ClusterEvidence::default();
         for (node, member) in &self.present().members {
-            evidence.set_condition(*node, self.condition(*node, member.role, probe));
-            let heard = self.answers.get(node).into_iter().flat_map(|answer| &answer.heard);
+            let answer = answers.get(node);
+            evidence.set_condition(*node, self.condition(*node, member.role, answer, probe));
+            let heard = answer.into_iter().flat_map(|answer| &answer.heard);
             let recent = heard.filter(|(_, began)| **began >= since);
             evidence.set_heard(*node, recent.map(|(peer, _)| *peer).collect());
         }
@@ -47,28 +59,35 @@ impl LeaderEvidence {
     }
 
     /// A second process with a wrong data directory must not displace a node that works.
-    pub(crate) fn refuse_rejoin(&self, node: NodeId) -> Option<String> {
-        let runs = node == self.me || self.recent_heartbeat(node).is_some();
+    pub(super) fn refuse_rejoin(&self, node: NodeId) -> Option<String> {
+        let runs = node == self.me() || self.recent_heartbeat(node).is_some();
         let text = || format!("node {} still runs as another process: stop one of them", node.0);
         self.rejoin_obstacle.clone().or_else(|| runs.then(text))
     }
 
     /// The first slot that a peer did not know at its last heartbeat.
-    pub(crate) fn progress_of(&self, node: NodeId) -> Slot {
+    pub(super) fn progress_of(&self, node: NodeId) -> Slot {
         self.heartbeats.get(&node).map_or(Slot::FIRST, |last| last.next)
     }
 
-    fn condition(&self, node: NodeId, role: MemberRole, probe: Option<Slot>) -> NodeCondition {
-        if node == self.me {
+    fn condition(
+        &self,
+        node: NodeId,
+        role: MemberRole,
+        answer: Option<&SurveyAnswer>,
+        probe: Option<Slot>,
+    ) -> NodeCondition {
+        if node == self.me() {
             return NodeCondition::Ready;
         }
-        let follows = |last: &&Heartbeat| last.leader.is_some_and(|ballot| ballot.node == self.me);
+        let follows =
+            |last: &&Heartbeat| last.leader.is_some_and(|ballot| ballot.node == self.me());
         let Some(last) = self.recent_heartbeat(node).filter(follows) else {
             return NodeCondition::Unreachable;
         };
         let is_unsynced = match probe {
             Some(probe) => role.accepts() && last.synced.next <= probe,
-            None => self.answers.get(&node).is_some_and(|answer| answer.is_log_stalled),
+            None => answer.is_some_and(|answer| answer.is_log_stalled),
         };
         if Life::of(last.incarnation) < self.configurations.newest_life(node) {
             NodeCondition::FormerLife

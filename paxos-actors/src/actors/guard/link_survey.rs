@@ -53,7 +53,7 @@ pub(crate) struct OwnLinks {
 
 impl NodeSurvey {
     /// Makes this round the newest one, unless it is outdated. Returns whether it is new.
-    pub(crate) fn begin(&mut self, round: SurveyRound) -> bool {
+    pub(super) fn begin(&mut self, round: SurveyRound) -> bool {
         if self.round >= Some(round) {
             return false;
         }
@@ -126,8 +126,12 @@ impl NodeSurvey {
         self.answers.retain(|node, _| peers.contains(node));
     }
 
-    pub(crate) fn answers(&self) -> &BTreeMap<NodeId, SurveyAnswer> {
-        &self.answers
+    /// On the leader `me`: the last answer of each node. The guard never asks whether the log of
+    /// the leader is stalled.
+    pub(super) fn answers(&self, me: NodeId, links: &OwnLinks) -> BTreeMap<NodeId, SurveyAnswer> {
+        let mut answers = self.answers.clone();
+        answers.extend(self.answer(links, false).map(|own| (me, own)));
+        answers
     }
 }
 

@@ -8,24 +8,24 @@ use paxos_core::{MemberRole, Membership, NodeId, Slot};
 
 /// The present members, and the evidence about them.
 #[derive(Clone, Debug)]
-pub(crate) struct Readiness<'a> {
+pub(super) struct Readiness<'a> {
     present: &'a Membership,
     evidence: ClusterEvidence,
 }
 
 impl<'a> Readiness<'a> {
-    pub(crate) fn new(present: &'a Membership, evidence: ClusterEvidence) -> Self {
+    pub(super) fn new(present: &'a Membership, evidence: ClusterEvidence) -> Self {
         Readiness { present, evidence }
     }
 
     /// Checks that the ready members can run `next`. Fails with the text for the operator.
-    pub(crate) fn check(&self, next: &Membership) -> Result<(), String> {
+    pub(super) fn check(&self, next: &Membership) -> Result<(), String> {
         self.shortfall(next).map_or(Ok(()), |shortfall| Err(self.explain(next, shortfall)))
     }
 
     /// Checks that the ready members can continue while one that is down rejoins. Its new life does
     /// not count in advance: that life is lost if the answer to its request is.
-    pub(crate) fn check_rejoin(&self) -> Result<(), String> {
+    pub(super) fn check_rejoin(&self) -> Result<(), String> {
         let Some(shortfall) = self.shortfall(self.present) else { return Ok(()) };
         let members = self.present.members.keys().copied();
         let unready = members.filter(|node| self.evidence.condition(*node) != NodeCondition::Ready);
@@ -35,7 +35,7 @@ impl<'a> Readiness<'a> {
 
     /// The successor to name in a transfer from `leader` to `to`. Without `to`, it is `None` if
     /// each node that the election role might choose could run the cluster.
-    pub(crate) fn choose_successor(
+    pub(super) fn choose_successor(
         &self,
         leader: NodeId,
         to: Option<NodeId>,
@@ -55,7 +55,7 @@ impl<'a> Readiness<'a> {
     }
 
     /// Whether the members can run `next` once the slow ones are ready.
-    pub(crate) fn suffices_after_catching_up(&self, next: &Membership) -> bool {
+    pub(super) fn suffices_after_catching_up(&self, next: &Membership) -> bool {
         let later = self.with_conditions(|_, condition| match condition {
             NodeCondition::Lagging | NodeCondition::Unsynced => NodeCondition::Ready,
             other => other,
@@ -64,7 +64,7 @@ impl<'a> Readiness<'a> {
     }
 
     /// Whether `next` could not run if the disks of the learners stalled.
-    pub(crate) fn relies_on_learner(&self, next: &Membership) -> bool {
+    pub(super) fn relies_on_learner(&self, next: &Membership) -> bool {
         let stalled = self.with_conditions(|role, condition| match role {
             MemberRole::Learner => NodeCondition::Unsynced,
             _ => condition,
@@ -74,7 +74,7 @@ impl<'a> Readiness<'a> {
 
     /// Whether `next` passes only because an acceptor that leaves seems not to work. Its report may
     /// still be on its way.
-    pub(crate) fn relies_on_failure(&self, next: &Membership) -> bool {
+    pub(super) fn relies_on_failure(&self, next: &Membership) -> bool {
         let mut reported = self.clone();
         for node in self.present.quorums.acceptors().filter(|node| !next.quorums.contains(*node)) {
             reported.evidence.set_condition(node, NodeCondition::Ready);

@@ -3,9 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use paxos_core::internal::{
-    AcceptedEncodings, BATCH_MAX, Commands, Entry, Origin, Reconfigure, detach_memos,
-};
+use paxos_core::internal::{AcceptedEncodings, BATCH_MAX, Commands, Entry, Origin, detach_memos};
 use paxos_core::service::batch::COMMAND_MAX;
 use paxos_core::{Proposal, Rejection, Time};
 use paxos_net::internal::Call;
@@ -161,13 +159,8 @@ impl ProposalBuilder {
             });
             return (!pending.is_empty()).then(|| (encode(origin, &pending), pending));
         }
-        if let Call::Reconfigure(request) = &waiting.front()?.call {
-            let base = request.base;
-            let membership = request.membership.clone();
-            let first = waiting.pop_front()?;
-            let by = first.identity.to_string();
-            let change = Reconfigure { base, membership, origin, by };
-            return Some((Proposal::Reconfigure(Box::new(change)), vec![Some(first)]));
+        if let Some(change) = waiting.front()?.change(origin) {
+            return Some((Proposal::Reconfigure(Box::new(change)), vec![waiting.pop_front()]));
         }
         let mut pending = Vec::new();
         let mut size = BatchSize::default();

@@ -5,15 +5,19 @@ use std::collections::VecDeque;
 use paxos_core::Time;
 
 use super::session_pacer::SessionPacer;
+use super::tickets::Tickets;
 use crate::actors::gateway::command_queue::CommandQueue;
 use crate::actors::gateway::pending::{Connection, Pending};
+use crate::actors::guard::GuardedChange;
 
 /// The waiting requests, by what they need next.
 #[derive(Debug, Default)]
 pub(super) struct RequestQueues {
     commands: CommandQueue,
-    /// Membership changes. The guard moves them to the commands.
+    /// Membership changes. Those that pass the guard move to the commands.
     changes: VecDeque<Pending>,
+    /// The key of the change that the guard has seen last, and the ticket for its probe.
+    guarded: Option<((Connection, u64), u64)>,
     /// Reads, and requests for a leadership transfer.
     queries: VecDeque<Pending>,
     pacer: SessionPacer,
@@ -72,12 +76,28 @@ impl RequestQueues {
         &mut self.commands
     }
 
-    pub(super) fn first_change(&self) -> Option<&Pending> {
-        self.changes.front()
+    /// The first change. It keeps its ticket for as long as it stays the first.
+    pub(super) fn first_change(&mut self, tickets: &mut Tickets) -> Option<GuardedChange> {
+        let first = self.changes.front()?;
+        let ticket = match self.guarded {
+            Some((key, ticket)) if key == first.key() => ticket,
+            _ => tickets.take(),
+        };
+        self.guarded = Some((first.key(), ticket));
+        let change = first.change(tickets.origin(ticket))?;
+        Some(GuardedChange { ticket, change, deadline: first.deadline })
     }
 
     pub(super) fn take_first_change(&mut self) -> Option<Pending> {
+        self.guarded = None;
         self.changes.pop_front()
+    }
+
+    /// All changes have to pass the guard again, with a new probe.
+    pub(super) fn void_verdicts(&mut self) {
+        self.guarded = None;
+        let passed = self.commands.remove(Pending::needs_guard);
+        self.requeue(passed);
     }
 
     pub(super) fn take_changes(&mut self) -> VecDeque<Pending> {

@@ -6,38 +6,22 @@ use paxos_net::internal::{Call, Response};
 use paxos_net::protocol::Refused;
 
 use crate::actors::gateway::pending::Pending;
+use crate::actors::guard::GuardedTransfer;
 
 /// The transfers that were requested from this node while it leads.
 #[derive(Debug, Default)]
 pub(super) struct Transfers {
-    /// Whether a transfer has to pass the guard.
-    pub(super) are_guarded: bool,
-    held: Vec<HeldTransfer>,
+    /// These wait for the guard.
+    guarded: Vec<(GuardedTransfer, Pending)>,
     /// These wait for the next leader change.
     started: Vec<Pending>,
 }
 
-/// A transfer that waits for the guard.
-#[derive(Debug)]
-pub(super) struct HeldTransfer {
-    pub(super) pending: Pending,
-    pub(super) to: Option<NodeId>,
-    pub(super) since: Time,
-}
-
 impl Transfers {
-    /// Holds a transfer for the guard, or starts it and returns the message for the roles.
-    pub(super) fn request(
-        &mut self,
-        now: Time,
-        pending: Pending,
-        to: Option<NodeId>,
-    ) -> Option<LocalMessage> {
-        if self.are_guarded {
-            self.held.push(HeldTransfer { pending, to, since: now });
-            return None;
-        }
-        Some(self.start(pending, to))
+    /// Adds a transfer to the successor `to`. It waits for the guard.
+    pub(super) fn add(&mut self, now: Time, pending: Pending, to: Option<NodeId>) {
+        let transfer = GuardedTransfer { to, since: now, deadline: pending.deadline };
+        self.guarded.push((transfer, pending));
     }
 
     /// Starts a transfer to the successor `to`. Returns the message for the roles.
@@ -46,28 +30,28 @@ impl Transfers {
         LocalMessage::Transfer { to }
     }
 
-    pub(super) fn first_held(&self) -> Option<&HeldTransfer> {
-        self.held.first()
+    pub(super) fn first_guarded(&self) -> Option<GuardedTransfer> {
+        self.guarded.first().map(|(transfer, _)| *transfer)
     }
 
-    pub(super) fn take_first_held(&mut self) -> Option<Pending> {
-        (!self.held.is_empty()).then(|| self.held.remove(0).pending)
+    pub(super) fn take_first_guarded(&mut self) -> Option<Pending> {
+        (!self.guarded.is_empty()).then(|| self.guarded.remove(0).1)
     }
 
-    pub(super) fn take_held(&mut self) -> Vec<Pending> {
-        self.held.drain(..).map(|held| held.pending).collect()
+    pub(super) fn take_guarded(&mut self) -> Vec<Pending> {
+        self.guarded.drain(..).map(|(_, pending)| pending).collect()
     }
 
     /// Removes all requests that match.
     pub(super) fn remove(&mut self, selected: impl Fn(&Pending) -> bool) -> Vec<Pending> {
-        let held = self.held.extract_if(.., |held| selected(&held.pending));
-        let mut removed: Vec<_> = held.map(|held| held.pending).collect();
+        let guarded = self.guarded.extract_if(.., |(_, pending)| selected(pending));
+        let mut removed: Vec<_> = guarded.map(|(_, pending)| pending).collect();
         removed.extend(self.started.extract_if(.., |pending| selected(pending)));
         removed
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = &Pending> {
-        self.held.iter().map(|held| &held.pending).chain(&self.started)
+        self.guarded.iter().map(|(_, pending)| pending).chain(&self.started)
     }
 }
 

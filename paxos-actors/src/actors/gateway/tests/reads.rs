@@ -1,8 +1,4 @@
-//! Reads on followers and leaders, and requests to transfer leadership.
-
-use std::time::Duration;
-
-use paxos_core::internal::ElectionPhase;
+//! Reads on followers and leaders.
 
 use super::*;
 
@@ -137,67 +133,6 @@ fn c11_a_stale_read_waits_for_its_slot_and_reports_its_age() {
         let served = answer_here(&mut table, 30_000, ticket, next);
         assert_eq!(served, [(ReadLevel::Stale, behind_ms)]);
     }
-}
-
-fn transfer(to: Option<NodeId>) -> ClientRequest {
-    ClientRequest { id: 5, timeout_ms: 1000, call: Call::Transfer { from: ME, to } }
-}
-
-fn admin() -> Caller {
-    Caller { identity: "admin/ada".into(), ..caller() }
-}
-
-#[test]
-fn only_an_admin_can_transfer_leadership() {
-    let mut table = table_led_by(ME);
-    table.requests(Time(0), caller(), vec![transfer(None)]);
-    let identity = "client/ada".to_owned();
-    assert_eq!(answers(&mut table), [(5, Response::Refused(Refused::NotAllowed { identity }))]);
-}
-
-#[test]
-fn a_repeated_transfer_request_has_no_effect() {
-    let mut table = table_led_by(ME);
-    table.requests(Time(0), admin(), vec![transfer(Some(OTHER))]);
-    assert!(matches!(
-        table.actions()[..],
-        [GatewayAction::Send(LocalMessage::Transfer { to: Some(OTHER) })]
-    ));
-    table.on_effect(Time(1), led_by(None));
-    assert!(table.actions().is_empty(), "there is no new leader yet");
-    table.on_effect(Time(2), led_by(Some(OTHER)));
-    assert_eq!(answers(&mut table), [(5, Response::Leader { leader: OTHER })]);
-    // A repeated request finds that the node no longer leads.
-    table.requests(Time(3), admin(), vec![transfer(None)]);
-    assert_eq!(answers(&mut table), [(5, Response::Leader { leader: OTHER })]);
-    assert_eq!(table.waiting(), 0);
-}
-
-#[test]
-fn a_failed_transfer_is_refused() {
-    let mut table = table_led_by(ME);
-    table.requests(Time(0), admin(), vec![transfer(None)]);
-    table.actions();
-    table.on_effect(Time(1), led_by(Some(ME)));
-    let refused = Response::Refused(Refused::TransferFailed { why: String::new() });
-    assert_eq!(answers(&mut table), [(5, refused)]);
-}
-
-#[test]
-fn a_transfer_starts_again_if_its_leader_is_elected_again() {
-    let mut table = table_led_by(ME);
-    table.requests(Time(0), admin(), vec![transfer(Some(OTHER))]);
-    table.actions();
-    table.on_effect(Time(1), led_by(None));
-    let Effect::LeaderChanged(change) = led_by(Some(ME)) else { unreachable!() };
-    let took = Some(ElectionPhase::Elect(Duration::ZERO));
-    table.on_effect(Time(2), Effect::LeaderChanged(LeaderChange { took, ..change }));
-    assert!(matches!(
-        table.actions()[..],
-        [GatewayAction::Send(LocalMessage::Transfer { to: Some(OTHER) })]
-    ));
-    table.on_effect(Time(3), led_by(Some(OTHER)));
-    assert_eq!(answers(&mut table), [(5, Response::Leader { leader: OTHER })]);
 }
 
 /// The request table of a leader that has sent two queries to the state machine, and their ticket.
