@@ -37,7 +37,7 @@ use super::state_thread::StateThread;
 use super::stores::{self, DatabaseWiring};
 use super::{GraphConfig, diagram, parts};
 use crate::actors::apply::ApplyActor;
-use crate::actors::gateway::GatewayActor;
+use crate::actors::gateway::{GatewayActor, ServiceRules};
 use crate::actors::ingress::Ingress;
 use crate::actors::log::LogActor;
 use crate::actors::role::{MAILBOX, RoleActor};
@@ -176,17 +176,20 @@ impl Graph {
         }
 
         // Gateway
+        let rules = ServiceRules {
+            check_command: config.service.check_command,
+            known_commands: run.commands.clone(),
+            store: store_rules,
+        };
         let gateway = GatewayActor::new(
             parts::gateway_options(config),
-            config.service.check_command,
+            rules,
             (config.address.clone(), run.genesis.clone()),
             run.next,
+            config.cluster.election.heartbeat_interval,
             leader.clone(),
             router.clone(),
-        )
-        .with_heartbeat_interval(config.cluster.election.heartbeat_interval)
-        .with_known_commands(run.commands.clone())
-        .with_store_rules(store_rules);
+        );
 
         // Upkeep
         let to_gateway = mailboxes.gateway.address();

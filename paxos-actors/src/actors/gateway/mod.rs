@@ -35,15 +35,13 @@ use tokio::task::yield_now;
 pub use crate::config::gateway_options::GatewayOptions;
 pub use pending::Source;
 use quorum_log::QuorumLog;
-pub use request_table::RequestTable;
-use request_table::{CommandCheck, GatewayAction};
+pub(crate) use request_table::ServiceRules;
+use request_table::{GatewayAction, GatewayCondition, RequestTable};
 use schedule::Schedule;
 
 use crate::actors::guard::ChangeGuard;
-use crate::actors::state::StoreRules;
 use crate::applier::watches::{refuse, send_replies};
 use crate::log::DiskSpace;
-use crate::log::known_commands::KnownCommands;
 use crate::runtime::admission::LogCapacity;
 use crate::runtime::failure::Failure;
 use crate::runtime::messages::{
@@ -51,7 +49,7 @@ use crate::runtime::messages::{
     WatchRequest,
 };
 use crate::runtime::peers::Peers;
-use crate::runtime::router::SharedRouter;
+use crate::runtime::router::{Router, SharedRouter};
 
 /// The name of this module in the log and in `RUST_LOG`.
 const LOG_TARGET: &str = "paxos_actors::gateway";
@@ -70,6 +68,9 @@ pub const MAILBOX: usize = 4096;
 /// The actor around a [`RequestTable`].
 pub struct GatewayActor {
     request_table: RequestTable,
+    /// The last values that the actor has read. Some cost a lock or a message, so it reads them
+    /// less often than [`GatewayActor::update_condition`] passes them to the table.
+    condition: GatewayCondition,
     /// Whether [`GatewayActor::run_actions`] will be called.
     will_run_actions: bool,
     /// Whether [`RequestTable::end_turn`] will be called.
@@ -90,30 +91,28 @@ pub struct GatewayActor {
     reached: BTreeSet<NodeId>,
     /// The latest leader changes, oldest first. They are lost on a restart.
     leader_changes: VecDeque<ChangeRecord>,
-    /// See [`StoreRules::adds_data`].
-    adds_data: fn(&[u8]) -> bool,
 }
 
 impl GatewayActor {
     /// The gateway of a node that clients reach at `address`, in a cluster that started with the
-    /// membership `genesis`. `check_command` rejects commands that a replica could not apply.
-    pub fn new(
+    /// membership `genesis`. The guard waits for heartbeats that come at `heartbeat_interval`.
+    pub(crate) fn new(
         options: GatewayOptions,
-        check_command: CommandCheck,
+        rules: ServiceRules,
         (address, genesis): (String, Membership),
         next: Slot,
+        heartbeat_interval: Duration,
         leader: Arc<AtomicU64>,
         router: SharedRouter,
     ) -> Self {
-        let mut request_table = RequestTable::new(router.me, router.incarnation, options)
-            .with_command_check(check_command)
-            .with_batch_delay();
-        request_table.set_forming(is_forming(&genesis));
-        if router.actors.state.is_none() {
-            request_table = request_table.without_state(genesis.replicas().collect());
-        }
+        let condition = GatewayCondition {
+            is_forming: is_forming(&genesis),
+            remote_replicas: router.actors.state.is_none().then(|| genesis.replicas().collect()),
+            ..GatewayCondition::default()
+        };
         GatewayActor {
-            request_table,
+            request_table: RequestTable::new(router.me, router.incarnation, options, rules),
+            condition,
             will_run_actions: false,
             will_end_turn: false,
             schedule: Schedule::default(),
@@ -124,34 +123,11 @@ impl GatewayActor {
             leader,
             ballot: None,
             guard: ChangeGuard::default(),
-            heartbeat_interval: Duration::ZERO,
+            heartbeat_interval,
             quorum_log: QuorumLog::default(),
             reached: BTreeSet::new(),
             leader_changes: VecDeque::new(),
-            adds_data: StoreRules::default().adds_data,
         }
-    }
-
-    /// The guard waits for heartbeats that come at this interval.
-    pub(crate) fn with_heartbeat_interval(mut self, interval: Duration) -> Self {
-        self.heartbeat_interval = interval;
-        self
-    }
-
-    /// During an upgrade, the gateway refuses the commands that the earlier program of the service
-    /// lacks.
-    pub(crate) fn with_known_commands(mut self, commands: KnownCommands) -> Self {
-        self.request_table.set_known_commands(commands);
-        self
-    }
-
-    /// Adapts the gateway to the place where its node keeps the state.
-    pub(crate) fn with_store_rules(mut self, rules: StoreRules) -> Self {
-        self.adds_data = rules.adds_data;
-        if rules.has_query_pool {
-            self.request_table.set_pooled();
-        }
-        self
     }
 
     fn on_effect(&mut self, now: Time, effect: Effect, context: &mut Context<Self>) {
@@ -190,19 +166,19 @@ impl GatewayActor {
         }));
     }
 
-    fn update_request_table(&mut self, now: Time) {
-        // Commands that stay in the gateway during a hold have a certain outcome.
-        let capacity = match self.router.backpressure.cluster_capacity() {
-            LogCapacity::Open if self.router.upkeep.awaits_slot() => LogCapacity::Stalled,
+    /// Reads what the other actors publish, and passes the whole condition to the table.
+    fn update_condition(&mut self, now: Time) {
+        let Router { backpressure, upkeep, forks, .. } = &*self.router;
+        // Commands that stay in the gateway during a hold (see `docs/internals/drops.md`) have a
+        // certain outcome.
+        self.condition.log_capacity = match backpressure.cluster_capacity() {
+            LogCapacity::Open if upkeep.awaits_slot() => LogCapacity::Stalled,
             capacity => capacity,
         };
-        self.request_table.set_log_capacity(now, capacity);
-        let is_short = self.router.backpressure.database_space() >= DiskSpace::Short;
-        self.request_table.refuse_additions(is_short.then_some(self.adds_data));
-        self.request_table.set_encoding(now, now < self.router.backpressure.encoding_until());
-        if self.router.forks.has_stopped() {
-            self.request_table.stop_serving();
-        }
+        self.condition.is_database_short = backpressure.database_space() >= DiskSpace::Short;
+        self.condition.is_encoding = now < backpressure.encoding_until();
+        self.condition.has_forked |= forks.has_stopped();
+        self.request_table.set_condition(now, &self.condition);
     }
 
     /// Runs the actions once the mailbox is empty, so that the requests of many clients share a
@@ -404,20 +380,6 @@ impl GatewayActor {
         !matches!(change.took, Some(ElectionPhase::Ready(_)))
     }
 
-    fn update_from_membership(&mut self) {
-        if let Some(peers) = self.router.peers.get() {
-            self.request_table.set_forming(peers.refuses_clients(self.next));
-            let known = peers.known().configurations;
-            if self.router.actors.state.is_none() {
-                self.request_table.set_remote_replicas(known.newest().1.replicas().collect());
-            }
-            let version = known.at(self.next).service_version;
-            self.request_table.set_service_version(version);
-            let encodings = self.router.upkeep.status().replica.map(|replica| replica.encodings);
-            self.request_table.set_accepted_encodings(encodings);
-        }
-    }
-
     fn update_reach(&self) -> ResponseActFuture<Self, ()> {
         let router = self.router.clone();
         let describe = async move { describe(&router, Some(RoleKind::Election)).await };
@@ -427,7 +389,7 @@ impl GatewayActor {
             let links =
                 || actor.router.peers.get().map(|peers| peers.links.report()).unwrap_or_default();
             actor.quorum_log.update(actor.router.clock.now(), &reach, links);
-            actor.request_table.set_reach(reach);
+            actor.condition.reach = reach;
             actor.reached = status.reached;
         }))
     }
@@ -473,7 +435,6 @@ impl Actor for GatewayActor {
 
     fn started(&mut self, context: &mut Context<Self>) {
         context.set_mailbox_capacity(MAILBOX);
-        self.update_from_membership();
         context.spawn(self.update_reach());
         self.arm(context);
     }
@@ -506,7 +467,7 @@ impl Handler<GatewayInput> for GatewayActor {
         if self.request_table.waiting() == 0 {
             self.tick_if_due(now);
         }
-        self.update_request_table(now);
+        self.update_condition(now);
         match input {
             GatewayInput::Shutdown => return context.stop(),
             GatewayInput::Requests(caller, requests) => {

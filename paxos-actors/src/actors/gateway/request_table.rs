@@ -9,11 +9,11 @@
 
 mod batch_delay;
 mod batches;
+mod condition;
 mod detour;
 mod freshness;
 mod leader_view;
 mod overflow;
-mod paths;
 mod proposals;
 mod queues;
 mod quota;
@@ -27,7 +27,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use paxos_core::internal::{AcceptedEncodings, ElectionPhase, Outcome};
+use paxos_core::internal::{ElectionPhase, Outcome, Paths};
 use paxos_core::service::batch::COMMAND_MAX;
 use paxos_core::{Effect, LeaderChange, LocalMessage, NodeId, ReadLevel, Rejection, Slot, Time};
 use paxos_net::internal::{
@@ -38,16 +38,16 @@ use paxos_net::protocol::Refused;
 use super::pending::{AdmissionKind, Connection, Pending, Source};
 use crate::actors::guard::{GuardedChange, GuardedTransfer};
 use crate::config::gateway_options::GatewayOptions;
-use crate::log::known_commands::KnownCommands;
 use crate::runtime::admission::LogCapacity;
 use crate::runtime::messages::{AppliedBatch, PooledAnswer, QueryGroup, WatchRequest};
 use batch_delay::BatchDelay;
 use batches::Batches;
-use detour::Detour;
+pub(super) use condition::GatewayCondition;
+use detour::{Detour, Redirection};
 use freshness::Freshness;
 use leader_view::{LeaderContact, LeaderView};
-pub use proposals::CommandCheck;
 use proposals::ProposalBuilder;
+pub(crate) use proposals::ServiceRules;
 use queues::RequestQueues;
 use quota::RequestQuota;
 use reads::Reads;
@@ -88,19 +88,13 @@ pub enum GatewayAction {
 #[derive(Debug)]
 pub struct RequestTable {
     me: NodeId,
-    /// The nodes that store the state, if this node does not.
-    remote_replicas: Option<Vec<NodeId>>,
-    /// `false` after a fork.
-    serves: bool,
-    /// Whether the cluster has yet to promote its listed peers.
-    is_forming: bool,
+    condition: GatewayCondition,
     leader: LeaderView,
     quota: RequestQuota,
     queues: RequestQueues,
     proposals: ProposalBuilder,
     batches: Batches,
-    /// `None` unless the driver reports its turns.
-    batch_delay: Option<BatchDelay>,
+    batch_delay: BatchDelay,
     reads: Reads,
     detour: Detour,
     freshness: Freshness,
@@ -117,82 +111,63 @@ pub struct RequestTable {
 
 impl RequestTable {
     /// The request table of a node in one run.
-    pub fn new(me: NodeId, incarnation: u64, options: GatewayOptions) -> Self {
+    pub(super) fn new(
+        me: NodeId,
+        incarnation: u64,
+        options: GatewayOptions,
+        rules: ServiceRules,
+    ) -> Self {
         RequestTable {
             me,
-            remote_replicas: None,
-            serves: true,
-            is_forming: false,
+            condition: GatewayCondition::default(),
             leader: LeaderView::new(options.leader_timeout),
             quota: RequestQuota::new(options.requests_max, options.bytes_max),
             queues: RequestQueues::default(),
-            proposals: ProposalBuilder::new(options.batch_bytes, options.leader_timeout),
+            reads: Reads::new(options.reads_in_flight, rules.store.has_query_pool),
+            proposals: ProposalBuilder::new(options.batch_bytes, options.leader_timeout, rules),
             batches: Batches::new(options.batches_in_flight, options.batch_bytes),
-            reads: Reads::new(options.reads_in_flight),
+            batch_delay: BatchDelay::default(),
             detour: Detour::default(),
             freshness: Freshness::default(),
             relays: Relays::default(),
             transfers: Transfers::default(),
             tickets: Tickets::new(me, incarnation),
             expires: None,
-            batch_delay: None,
             unsent: None,
             actions: Vec::new(),
         }
     }
 
-    /// Configures a node without state; `replicas` store it. Requests for the local state are
-    /// refused, all others are relayed to the leader's gateway.
-    pub fn without_state(mut self, replicas: Vec<NodeId>) -> Self {
-        self.remote_replicas = Some(replicas);
-        self
+    /// Sets the condition of the node, which applies to the following inputs.
+    pub(super) fn set_condition(&mut self, now: Time, condition: &GatewayCondition) {
+        self.proposals.on_log_capacity(now, condition.log_capacity);
+        self.detour.on_encoding(now, condition.is_encoding);
+        // The actor calls this for each input, and a copy of the list of replicas would allocate.
+        if *condition == self.condition {
+            return;
+        }
+        let before = std::mem::replace(&mut self.condition, condition.clone());
+        if condition.has_forked && !before.has_forked {
+            self.refuse_waiting(|_| true);
+            self.actions.push(GatewayAction::RejectWatchers(condition.reach));
+        }
     }
 
-    pub(super) fn set_remote_replicas(&mut self, replicas: Vec<NodeId>) {
-        self.remote_replicas = Some(replicas);
-    }
-
-    pub(super) fn set_accepted_encodings(&mut self, encodings: Option<AcceptedEncodings>) {
-        self.proposals.set_accepted_encodings(encodings);
-    }
-
-    /// A cluster that is forming refuses commands, queries and watches.
-    pub(super) fn set_forming(&mut self, is_forming: bool) {
-        self.is_forming = is_forming;
-    }
-
-    pub(super) fn set_known_commands(&mut self, commands: KnownCommands) {
-        self.proposals.set_known_commands(commands);
-    }
-
-    /// Adds a check of commands. While this node leads, it refuses commands that fail the check,
-    /// because a chosen command that cannot be decoded stops every replica.
-    pub fn with_command_check(mut self, check_command: CommandCheck) -> Self {
-        self.proposals.set_command_check(check_command);
-        self
-    }
-
-    /// Sets the version of the service in the next slot that this node applies.
-    ///
-    /// Invariant: the version never decreases, so a command that passes the check now can be
-    /// applied in every later slot.
-    pub fn set_service_version(&mut self, version: u32) {
-        self.proposals.set_service_version(version);
-    }
-
-    /// Sets what the log of this node accepts now.
-    pub fn set_log_capacity(&mut self, now: Time, log_capacity: LogCapacity) {
-        self.proposals.set_log_capacity(now, log_capacity);
-    }
-
-    /// While the database lacks space, this node proposes no command that adds data.
-    pub(super) fn refuse_additions(&mut self, adds_data: Option<fn(&[u8]) -> bool>) {
-        self.proposals.refuse_additions(adds_data);
-    }
-
-    /// Queries run beside each other, so a slow one must not delay the next confirmation.
-    pub(super) fn set_pooled(&mut self) {
-        self.reads.set_pooled();
+    /// Adapts the timeouts and the windows to a new measurement of the links.
+    pub(super) fn links_measured(&mut self, now: Time, paths: Paths) {
+        let Paths { quorum, leader, slowest, minority, .. } = paths;
+        self.batches.set_quorum_link(quorum);
+        self.reads.set_far(quorum.is_far() || leader.is_far());
+        // A relay crosses to the leader and then to a quorum, and can lose a packet on each way.
+        let answer_time = 6 * slowest.timeout();
+        self.relays.set_delays(answer_time, leader.relay_lag);
+        self.leader.set_network(answer_time, minority);
+        // On a slow link, the answers of the leader wait behind large relays.
+        if let Some(node) = self.leader.node()
+            && leader.carries_relays
+        {
+            self.leader.on_response(now, node);
+        }
     }
 
     /// The current leader, as far as this node knows.
@@ -200,22 +175,14 @@ impl RequestTable {
         self.leader.node()
     }
 
-    /// Delays small batches, so that more commands share a sync. The driver must then call
-    /// [`RequestTable::end_turn`] whenever the table needs it.
-    pub(crate) fn with_batch_delay(self) -> Self {
-        RequestTable { batch_delay: Some(BatchDelay::default()), ..self }
-    }
-
     /// Whether commands wait for [`RequestTable::end_turn`].
     pub(crate) fn needs_turn(&self) -> bool {
-        self.batch_delay.as_ref().is_some_and(BatchDelay::needs_turn)
+        self.batch_delay.needs_turn()
     }
 
     /// The thread has run its other tasks, and has polled its sockets.
     pub(crate) fn end_turn(&mut self, now: Time) {
-        if let Some(delay) = &mut self.batch_delay {
-            delay.end_turn();
-        }
+        self.batch_delay.end_turn();
         self.unsent = Some(now);
     }
 
@@ -237,11 +204,6 @@ impl RequestTable {
     /// call.
     pub fn commit_times(&mut self) -> Vec<Duration> {
         self.batches.take_commit_times()
-    }
-
-    /// Sets how many nodes this node reaches. Refusals include these numbers.
-    pub fn set_reach(&mut self, reach: Unavailable) {
-        self.leader.set_reach(reach);
     }
 
     /// Handles requests of a client.
@@ -332,7 +294,7 @@ impl RequestTable {
                 let response = match outcome {
                     // Another copy may have run.
                     Outcome::Rejected(Rejection::Overtaken) => {
-                        Response::Unknown { why: self.leader.reach() }
+                        Response::Unknown { why: self.condition.reach }
                     }
                     Outcome::Rejected(rejection) => Response::Refused(Refused::Rejected(rejection)),
                     done => Response::Done(done),
@@ -354,24 +316,6 @@ impl RequestTable {
         self.unsent = Some(now);
     }
 
-    /// The state machine is blocked, so this node learns no outcomes. As soon as another node
-    /// leads, the requests in its batches go there. Sessions make it safe to send them again.
-    pub(super) fn state_machine_blocked(&mut self, now: Time) {
-        if self.leader.node().is_some_and(|leader| leader != self.me) {
-            self.queues.requeue(self.batches.remove(|_| true));
-            self.unsent = Some(now);
-        }
-    }
-
-    /// The history of this node has forked. From now on, it only answers requests about itself,
-    /// which include those of a backup.
-    pub(super) fn stop_serving(&mut self) {
-        if std::mem::take(&mut self.serves) {
-            self.refuse_waiting(|_| true);
-            self.actions.push(GatewayAction::RejectWatchers(self.leader.reach()));
-        }
-    }
-
     /// Asks the leader for its latest slot, unless this was done recently. The answer shows how old
     /// the state of this node is.
     pub fn ask_progress(&mut self, now: Time) {
@@ -385,7 +329,7 @@ impl RequestTable {
 
     /// The next membership change for the guard, if this node could propose it now.
     pub(super) fn first_change(&mut self) -> Option<GuardedChange> {
-        if self.leader.node() != Some(self.me) || !self.proposals.is_log_open() {
+        if self.leader.node() != Some(self.me) || self.condition.log_capacity != LogCapacity::Open {
             return None;
         }
         self.queues.first_change(&mut self.tickets)
@@ -425,11 +369,6 @@ impl RequestTable {
         self.unsent = Some(now);
     }
 
-    /// The state machine has started to answer the reads of this ticket.
-    pub fn answering(&mut self, ticket: u64) {
-        self.reads.set_answering(ticket);
-    }
-
     /// The queue of the state machine is full, so the queries of this ticket are refused.
     pub fn queries_refused(&mut self, ticket: u64) {
         for pending in self.reads.take(ticket) {
@@ -464,6 +403,12 @@ impl RequestTable {
 
     /// Answers expired requests, and retries what waited for a link.
     pub fn tick(&mut self, now: Time) {
+        // A stuck replica reports no outcomes. As soon as another node leads, the requests in the
+        // batches go there. Sessions make it safe to send them again.
+        if self.condition.is_replica_stuck && self.other_leader().is_some() {
+            self.queues.requeue(self.batches.remove(|_| true));
+        }
+        self.redirect_reads(now);
         self.refuse_expired(now);
         self.refuse_without_leader(now);
         for (to, relay) in self.relays.repeat_overdue(now) {
@@ -529,12 +474,12 @@ impl RequestTable {
                 let identity = pending.identity.to_string();
                 return self.answer(pending, Response::Refused(Refused::NotAllowed { identity }));
             }
-            _ if self.remote_replicas.is_some() && pending.call.needs_state_here() => {
-                let ask = self.remote_replicas.clone().unwrap_or_default();
+            _ if self.condition.remote_replicas.is_some() && pending.call.needs_state_here() => {
+                let ask = self.condition.remote_replicas.clone().unwrap_or_default();
                 return self.answer(pending, Response::Refused(Refused::NoState { ask }));
             }
             _ if self.is_unavailable_for(&pending.call) => {
-                let why = Refused::Unavailable(self.leader.reach());
+                let why = Refused::Unavailable(self.condition.reach);
                 return self.answer(pending, Response::Refused(why));
             }
             _ if pending.call.is_for_called_node() => {
@@ -565,16 +510,20 @@ impl RequestTable {
             self.actions.push(GatewayAction::Query(self.reads.add_stale(ticket, next, pending)));
             self.ask_progress(now);
         } else {
-            self.proposals.check_on_arrival(&mut pending);
+            self.proposals.check_on_arrival(&mut pending, &self.condition);
             self.queues.admit(now, pending);
         }
     }
 
     fn is_unavailable_for(&self, call: &Call) -> bool {
         match call {
-            Call::Operate(_) | Call::Query { .. } | Call::Watch { .. } if self.is_forming => true,
-            Call::Watch { .. } => !self.serves || self.leader.rejects_watchers(),
-            call => !self.serves && !call.is_for_called_node(),
+            Call::Operate(_) | Call::Query { .. } | Call::Watch { .. }
+                if self.condition.is_forming =>
+            {
+                true
+            }
+            Call::Watch { .. } => self.condition.has_forked || self.leader.rejects_watchers(),
+            call => self.condition.has_forked && !call.is_for_called_node(),
         }
     }
 
@@ -595,7 +544,7 @@ impl RequestTable {
             self.propose(now);
             self.start_reads(now, leader);
         } else if !self.relays.is_paused(now) {
-            if self.remote_replicas.is_none() {
+            if self.condition.remote_replicas.is_none() {
                 // Queries of peers are refused. Two gateways that each take the other for the
                 // leader would pass them back and forth.
                 for pending in self.queues.remove_queries(Pending::is_from_peer) {
@@ -632,22 +581,25 @@ impl RequestTable {
                 self.finish(pending, Response::Refused(Refused::NoSpace));
             }
         }
-        if !self.proposals.is_log_open() {
+        // While the log accepts no values, commands wait for the disk or for the next leader.
+        if self.condition.log_capacity != LogCapacity::Open {
             return;
         }
-        if let Some(delay) = &mut self.batch_delay {
-            let next = self.batches.next_queue(now, self.queues.commands());
-            if delay.holds(
-                next.iter().flat_map(|queue| queue.iter()).map(|pending| pending.call.size()),
-            ) {
-                return;
-            }
+        let next = self.batches.next_queue(now, self.queues.commands());
+        let sizes = next.iter().flat_map(|queue| queue.iter()).map(|pending| pending.call.size());
+        if self.batch_delay.holds(sizes) {
+            return;
         }
         while let Some(queue) = self.batches.next_queue(now, self.queues.commands()) {
             let origin = self.tickets.origin(self.tickets.peek());
             let mut rejected = Vec::new();
-            let gathered =
-                self.proposals.gather(queue, self.batches.growth(), origin, &mut rejected);
+            let gathered = self.proposals.gather(
+                queue,
+                self.batches.growth(),
+                origin,
+                &self.condition,
+                &mut rejected,
+            );
             for (pending, why) in rejected {
                 self.finish(pending, Response::Refused(why));
             }
@@ -692,10 +644,10 @@ impl RequestTable {
     /// are refused. Otherwise, two gateways that each take the other for the leader would relay
     /// them back and forth.
     fn relay(&mut self, now: Time, leader: NodeId) {
-        let is_stateless = self.remote_replicas.is_some();
+        let is_stateless = self.condition.remote_replicas.is_some();
         let mut queries =
             self.queues.remove_queries(|pending| is_stateless || transfers::is_transfer(pending));
-        queries.extend(self.take_for_detour(leader));
+        queries.extend(self.detour.take_reads(leader, &mut self.queues, &self.relays));
         let commands = self.queues.commands().take_for_relay(|| self.relays.large_bytes());
         let mut builder = RelayBuilder::default();
         for pending in commands.into_iter().chain(queries).chain(self.queues.take_changes()) {
@@ -722,7 +674,7 @@ impl RequestTable {
             self.queues.commands().record_large_commit(now.since(sent));
         }
         if let Some(pending) = self.relays.take_answered(id) {
-            if self.is_on_detour(&pending) {
+            if self.detour.carries(&pending) {
                 self.on_detour_response(now, pending, leader, response);
             } else if relays::should_retry(now, &pending, &response) {
                 self.relays.pause(now);
@@ -735,6 +687,41 @@ impl RequestTable {
         } else if self.reads.awaits_index(id) {
             self.relays.pause(now);
             self.queues.requeue(self.reads.take(id));
+        }
+    }
+
+    /// A detour adds no error: a read that the leader refuses waits for the state of this node.
+    fn on_detour_response(
+        &mut self,
+        now: Time,
+        read: Pending,
+        named_leader: Option<NodeId>,
+        response: Response,
+    ) {
+        if let Response::Answer { answer, .. } = &response {
+            self.detour.on_answer(answer.len());
+            self.finish(read, response);
+        } else if named_leader.is_some_and(|leader| self.detour.leads_to(leader)) {
+            self.queues.requeue(vec![Pending { stays_local: true, ..read }]);
+        } else {
+            // The sender no longer leads.
+            self.relays.pause(now);
+            self.queues.requeue(vec![read]);
+        }
+    }
+
+    /// Moves the reads in flight to the side that answers them sooner. They get new tickets, so a
+    /// late answer of the other side is ignored.
+    fn redirect_reads(&mut self, now: Time) {
+        let substitute =
+            self.other_leader().filter(|node| self.condition.substitute == Some(*node));
+        match self.detour.redirect(substitute) {
+            Some(Redirection::ToLeader) => {
+                self.queues.requeue(self.reads.remove(self.condition.answering, detour::may_relay));
+                self.ask_progress(now);
+            }
+            Some(Redirection::Back) => self.queues.requeue(self.relays.remove(detour::may_relay)),
+            None => {}
         }
     }
 
@@ -783,7 +770,7 @@ impl RequestTable {
         let Some(leader) = self.leader.take_lost() else { return };
         for query in self.relays.take_queries_at(leader) {
             // The response names that leader.
-            self.finish(query, Response::Unknown { why: self.leader.reach() });
+            self.finish(query, Response::Unknown { why: self.condition.reach });
         }
     }
 
@@ -797,7 +784,7 @@ impl RequestTable {
     /// Refuses requests that need a leader if no leader has answered for too long.
     fn refuse_without_leader(&mut self, now: Time) {
         let is_awaited = self.leader.node() != Some(self.me) && self.waits_for_leader();
-        let contact = self.leader.tick(now, is_awaited);
+        let contact = self.leader.tick(now, is_awaited, self.condition.reach);
         if contact != LeaderContact::Recent {
             // Commands wait for disks, but the leader answers this question at once if it is alive.
             self.ask_progress(now);
@@ -806,7 +793,7 @@ impl RequestTable {
             self.return_relayed_queries();
             self.refuse_waiting(Pending::needs_leader);
             if self.leader.start_rejecting_watchers() {
-                self.actions.push(GatewayAction::RejectWatchers(self.leader.reach()));
+                self.actions.push(GatewayAction::RejectWatchers(self.condition.reach));
             }
         }
     }
@@ -836,7 +823,7 @@ impl RequestTable {
     fn remove_unrelayed(&mut self, selected: impl Fn(&Pending) -> bool) -> Vec<Pending> {
         let mut removed = self.queues.remove(&selected);
         removed.extend(self.batches.remove(&selected));
-        removed.extend(self.reads.remove(&selected));
+        removed.extend(self.reads.remove(self.condition.answering, &selected));
         removed.extend(self.transfers.remove(&selected));
         removed
     }
@@ -849,7 +836,7 @@ impl RequestTable {
             // It waited for other clients. Another node could not help.
             let is_busy = self.leader.node() == Some(self.me) && pending.has_low_priority();
             let why =
-                if is_busy { Refused::Busy } else { Refused::Unavailable(self.leader.reach()) };
+                if is_busy { Refused::Busy } else { Refused::Unavailable(self.condition.reach) };
             self.finish(pending, Response::Refused(why));
         }
     }
@@ -863,6 +850,10 @@ impl RequestTable {
             .chain(self.transfers.iter())
             .map(|pending| pending.deadline)
             .min()
+    }
+
+    fn other_leader(&self) -> Option<NodeId> {
+        self.leader.node().filter(|leader| *leader != self.me)
     }
 
     fn reply(&mut self, source: Source, id: u64, response: Response) {
@@ -890,7 +881,7 @@ impl RequestTable {
 
     /// Answers a request that counts towards the quota.
     fn finish(&mut self, pending: Pending, response: Response) {
-        let response = pending.certain_response(response, self.leader.reach());
+        let response = pending.certain_response(response, self.condition.reach);
         if matches!(response, Response::Done(Outcome::Opened(_))) {
             self.queues.on_opened(pending.connection);
         }

@@ -42,15 +42,28 @@ impl GatewayActor {
             return;
         }
         self.schedule.tick = now.after(TICK);
-        self.request_table.answering(self.router.backpressure.answering());
-        self.update_from_membership();
-        self.update_request_table(now);
-        if self.router.upkeep.is_replica_stuck() {
-            self.request_table.state_machine_blocked(now);
-        }
+        self.review_condition();
+        self.update_condition(now);
         self.guard_requests(now);
-        self.request_table.redirect_reads(now, |leader| may_answer_reads(&self.router, leader));
         self.request_table.tick(now);
+    }
+
+    /// Reads the parts of the condition that change rarely, or that only ticks need.
+    fn review_condition(&mut self) {
+        let router = &self.router;
+        let condition = &mut self.condition;
+        condition.answering = router.backpressure.answering();
+        condition.is_replica_stuck = router.upkeep.is_replica_stuck();
+        condition.substitute =
+            self.request_table.leader().filter(|leader| may_answer_reads(router, *leader));
+        let Some(peers) = router.peers.get() else { return };
+        let known = peers.known().configurations;
+        condition.is_forming = peers.refuses_clients(self.next);
+        if let Some(replicas) = &mut condition.remote_replicas {
+            *replicas = known.newest().1.replicas().collect();
+        }
+        condition.service_version = known.at(self.next).service_version;
+        condition.encodings = router.upkeep.status().replica.map(|replica| replica.encodings);
     }
 
     pub(super) fn arm(&mut self, context: &mut Context<Self>) {
@@ -73,7 +86,7 @@ impl Handler<LinksMeasured> for GatewayActor {
     fn handle(&mut self, LinksMeasured(paths): LinksMeasured, context: &mut Context<Self>) {
         let now = self.router.clock.now();
         if let Some(paths) = paths {
-            self.request_table.set_paths(now, *paths);
+            self.request_table.links_measured(now, *paths);
         }
         if is_due(&mut self.schedule.cleanup, now, CLEANUP_INTERVAL) {
             self.request_table.drop_disconnected();
@@ -87,7 +100,7 @@ impl Handler<LinksMeasured> for GatewayActor {
         let reviews = is_due(&mut self.schedule.reach, now, REACH_INTERVAL);
         if reviews {
             context.spawn(self.update_reach());
-            self.update_request_table(now);
+            self.update_condition(now);
         }
         if asks || reviews {
             self.run_actions(context);

@@ -18,8 +18,10 @@ use paxos_net::internal::{
 };
 use paxos_net::protocol::Refused;
 
-use super::request_table::{GatewayAction, RequestTable};
+use super::request_table::{GatewayAction, GatewayCondition, RequestTable, ServiceRules};
 use super::{CHANGES_MAX, GatewayOptions, Source, remember};
+use crate::actors::state::StoreRules;
+use crate::log::known_commands::KnownCommands;
 use crate::runtime::messages::AppliedBatch;
 
 #[path = "../../../../paxos-core/tests/support/sum.rs"]
@@ -29,6 +31,7 @@ use sum::Sum;
 
 mod admission;
 mod alone;
+mod condition;
 mod detour;
 mod large_commands;
 mod log_capacity;
@@ -40,8 +43,22 @@ mod stateless;
 const ME: NodeId = NodeId(1);
 const OTHER: NodeId = NodeId(2);
 
+/// The rules of a service in memory that can decode any command.
+fn rules() -> ServiceRules {
+    let known_commands = KnownCommands::default();
+    ServiceRules { check_command: |_, _| Ok(()), known_commands, store: StoreRules::default() }
+}
+
 fn table(options: GatewayOptions) -> RequestTable {
-    RequestTable::new(ME, 1, options)
+    RequestTable::new(ME, 1, options, rules())
+}
+
+fn table_with(rules: ServiceRules) -> RequestTable {
+    RequestTable::new(ME, 1, GatewayOptions::default(), rules)
+}
+
+fn healthy() -> GatewayCondition {
+    GatewayCondition::default()
 }
 
 fn table_led_by(leader: NodeId) -> RequestTable {
@@ -77,13 +94,27 @@ fn read_at(id: u64, level: ReadLevel, next: u64) -> ClientRequest {
     ClientRequest { id, timeout_ms: 1000, call: Call::Query { query, level, next } }
 }
 
+/// The pending actions, and those that follow once the thread has read its socket.
+fn actions_after_turns(table: &mut RequestTable, now: Time) -> Vec<GatewayAction> {
+    let mut actions = table.actions();
+    while table.needs_turn() {
+        table.end_turn(now);
+        actions.extend(table.actions());
+    }
+    actions
+}
+
 /// The answers among the pending actions: request id and response.
 fn answers(table: &mut RequestTable) -> Vec<(u64, Response)> {
+    answers_in(table.actions())
+}
+
+fn answers_in(actions: Vec<GatewayAction>) -> Vec<(u64, Response)> {
     let reply = |action| match action {
         GatewayAction::Reply(_, ClientResponse { id, response, .. }) => Some((id, response)),
         _ => None,
     };
-    table.actions().into_iter().filter_map(reply).collect()
+    actions.into_iter().filter_map(reply).collect()
 }
 
 /// The number of commands in a batch.
@@ -94,13 +125,23 @@ fn commands(proposal: &Proposal) -> usize {
 
 /// The batches among the pending actions: ticket and number of commands.
 fn batches(table: &mut RequestTable) -> Vec<(u64, usize)> {
+    let actions = table.actions();
+    assert!(!table.needs_turn(), "further commands are delayed");
+    batches_in(actions)
+}
+
+fn batches_after_turns(table: &mut RequestTable, now: Time) -> Vec<(u64, usize)> {
+    batches_in(actions_after_turns(table, now))
+}
+
+fn batches_in(actions: Vec<GatewayAction>) -> Vec<(u64, usize)> {
     let batch = |action| match action {
         GatewayAction::Send(LocalMessage::Propose { ticket, proposal }) => {
             Some((ticket, commands(&proposal)))
         }
         _ => None,
     };
-    table.actions().into_iter().filter_map(batch).collect()
+    actions.into_iter().filter_map(batch).collect()
 }
 
 fn applied(number: u64, outcomes: Vec<Outcome>) -> Vec<AppliedBatch> {
@@ -154,6 +195,17 @@ fn commands_are_batched_only_while_the_window_is_full() {
         panic!("the others are proposed together")
     };
     assert_eq!(commands(rest), 2);
+}
+
+#[test]
+fn after_a_batch_of_several_commands_the_next_one_waits_for_further_ones() {
+    let mut table = table_led_by(ME);
+    table.requests(Time(0), caller(), vec![run(1, 1000), run(2, 1000)]);
+    assert!(matches!(batches(&mut table)[..], [(_, 2)]));
+    table.requests(Time(1), caller(), vec![run(3, 1000)]);
+    assert!(table.actions().is_empty());
+    table.requests(Time(2), caller(), vec![run(4, 1000)]);
+    assert!(matches!(batches_after_turns(&mut table, Time(2))[..], [(_, 2)]));
 }
 
 #[test]
@@ -233,9 +285,11 @@ fn a_batch_covered_by_a_snapshot_is_proposed_again_and_never_refused() {
     let [(first, 2)] = batches(&mut table)[..] else { panic!() };
     table.on_effect(Time(0), Effect::Proposed { ticket: first, slot: Slot(7) });
     table.restored(Time(1), Slot(6));
-    assert!(table.actions().is_empty(), "slot 7 is not covered");
+    assert!(actions_after_turns(&mut table, Time(1)).is_empty(), "slot 7 is not covered");
     table.restored(Time(1), Slot(9));
-    let [(second, 2)] = batches(&mut table)[..] else { panic!("it is proposed again") };
+    let [(second, 2)] = batches_after_turns(&mut table, Time(1))[..] else {
+        panic!("it is proposed again")
+    };
     assert_ne!(first, second);
     // The outcome of the first proposal is unknown.
     table.on_effect(Time(2), Effect::Refuse { ticket: second, refusal: Refusal::NotLeader });
@@ -253,10 +307,11 @@ fn a_blocked_node_relays_its_proposed_commands_to_the_next_leader() {
     table.on_effect(Time(0), led_by(Some(ME)));
     table.requests(Time(0), caller(), vec![run(1, 1000)]);
     assert_eq!(batches(&mut table).len(), 1);
-    table.state_machine_blocked(Time(1));
+    table.set_condition(Time(1), &GatewayCondition { is_replica_stuck: true, ..healthy() });
+    table.tick(Time(1));
     assert!(table.actions().is_empty(), "no other node leads yet");
     table.on_effect(Time(2), led_by(Some(OTHER)));
-    table.state_machine_blocked(Time(2));
+    table.tick(Time(2));
     assert!(matches!(table.actions()[..], [GatewayAction::Relay(OTHER, _)]));
     table.tick(Time(2_000_000));
     assert!(matches!(answers(&mut table)[..], [(1, Response::Unknown { .. })]));
@@ -285,7 +340,7 @@ fn cli6_a_command_above_the_limit_is_refused_with_the_limit() {
 fn cli10_an_expired_request_is_refused_if_queued_and_unknown_if_proposed() {
     let mut table = table(GatewayOptions::default());
     let reach = Unavailable { reached: 2, total: 3, needed: 2 };
-    table.set_reach(reach);
+    table.set_condition(Time(0), &GatewayCondition { reach, ..healthy() });
     table.requests(Time(0), caller(), vec![run(1, 10)]);
     table.tick(Time(9_999));
     assert!(table.actions().is_empty());
@@ -375,11 +430,11 @@ fn relayed_reply(id: u64, response: Response) -> Relay {
 
 #[test]
 fn an_answer_to_an_earlier_run_of_the_gateway_is_ignored() {
-    let mut before = RequestTable::new(ME, 1, GatewayOptions::default());
+    let mut before = RequestTable::new(ME, 1, GatewayOptions::default(), rules());
     before.on_effect(Time(0), led_by(Some(OTHER)));
     before.requests(Time(0), caller(), vec![run(1, 5000)]);
     let old = relayed(&mut before);
-    let mut after = RequestTable::new(ME, 2, GatewayOptions::default());
+    let mut after = RequestTable::new(ME, 2, GatewayOptions::default(), rules());
     after.on_effect(Time(0), led_by(Some(OTHER)));
     after.requests(Time(0), caller(), vec![run(77, 5000)]);
     relayed(&mut after);
@@ -439,7 +494,7 @@ fn one_identity_cannot_fill_the_queue() {
 #[test]
 fn the_leader_proposes_no_command_that_replicas_cannot_decode() {
     let mut table =
-        table(GatewayOptions::default()).with_command_check(Replica::<Sum>::check_command);
+        table_with(ServiceRules { check_command: Replica::<Sum>::check_command, ..rules() });
     let unreadable = |id| {
         let command = Bytes::from_static(b"\x05\x01");
         let operation = Operation::Run { session: SessionId(1), sequence: 1, command };
@@ -460,7 +515,7 @@ fn the_leader_proposes_no_command_that_replicas_cannot_decode() {
     assert_eq!(commands(proposal), 1);
     assert_eq!(replies.len(), 2, "{replies:?}");
     table.requests(Time(0), caller(), vec![unreadable(4)]);
-    assert_eq!(answers(&mut table), [refused(4)]);
+    assert_eq!(answers_in(actions_after_turns(&mut table, Time(0))), [refused(4)]);
     assert_eq!(table.waiting(), 1);
     // A follower leaves the check to the leader, which may run a newer version.
     table.on_effect(Time(0), led_by(Some(OTHER)));
@@ -503,7 +558,7 @@ fn b21_a_command_lost_on_its_way_to_the_leader_is_sent_again_and_runs_once() {
     for lost in 0..3 {
         let mut replica = Replica::<Sum>::new(Configurations::genesis(membership()));
         let mut near = table(GatewayOptions::default());
-        let mut far = RequestTable::new(OTHER, 1, GatewayOptions::default());
+        let mut far = RequestTable::new(OTHER, 1, GatewayOptions::default(), rules());
         near.on_effect(Time(0), led_by(Some(OTHER)));
         far.on_effect(Time(0), led_by(Some(OTHER)));
         let open = ClientRequest { id: 1, timeout_ms: 5000, call: Call::Operate(Operation::Open) };

@@ -16,7 +16,7 @@ pub(crate) trait NodeStore: StateStore + Send {
 }
 
 /// What the gateway must know about the store of its node.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Debug)]
 pub(crate) struct StoreRules {
     /// Whether an encoded command is refused while the store is short of space.
     pub(crate) adds_data: fn(&[u8]) -> bool,

@@ -6,9 +6,10 @@
 use std::time::Duration;
 
 use paxos_core::{NodeId, ReadLevel, Slot, Time};
-use paxos_net::internal::{Call, Response};
+use paxos_net::internal::Call;
 
-use super::RequestTable;
+use super::queues::RequestQueues;
+use super::relays::Relays;
 use crate::actors::gateway::pending::Pending;
 
 /// Reads wait this long for the state of their node. A shorter wait is not worth a relay.
@@ -18,7 +19,7 @@ const WAIT_MAX: Duration = Duration::from_millis(30);
 const ROUNDS_MAX: u32 = 32;
 
 /// The expected bytes of the answers under way. They share a lane of the link with the replies to
-/// commands. By default it holds twice as much, and drops the rest.
+/// commands. By default it queues twice as much, and drops the rest.
 const WINDOW_BYTES: usize = 512 << 10;
 
 /// The expected size of an answer before the first one, and the lowest one.
@@ -37,6 +38,13 @@ pub(super) struct Detour {
     answer_bytes: Option<usize>,
     /// Whether reads may be among the relays.
     is_used: bool,
+}
+
+/// Where the reads in flight are answered sooner.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Redirection {
+    ToLeader,
+    Back,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -80,7 +88,7 @@ impl Detour {
         }
     }
 
-    fn set_encoding(&mut self, now: Time, is_encoding: bool) {
+    pub(super) fn on_encoding(&mut self, now: Time, is_encoding: bool) {
         use ReplicaPhase::{CatchingUp, Encoding, Free, Starting};
         self.phase = match self.phase {
             Free if is_encoding => Starting(now),
@@ -92,79 +100,53 @@ impl Detour {
         };
     }
 
-    fn is_needed(&self) -> bool {
-        matches!(self.phase, ReplicaPhase::Encoding | ReplicaPhase::CatchingUp { .. })
-    }
-
-    fn on_answer(&mut self, bytes: usize) {
-        let before = self.answer_bytes.unwrap_or(FIRST_ANSWER_BYTES);
-        self.answer_bytes = Some(bytes.max(before - before / 16).max(ANSWER_BYTES_MIN));
-    }
-
-    /// The number of reads that may be under way.
-    fn window(&self) -> usize {
-        (WINDOW_BYTES / self.answer_bytes.unwrap_or(FIRST_ANSWER_BYTES)).max(1)
-    }
-}
-
-impl RequestTable {
-    /// Sets whether the replica encodes a large live state now.
-    pub(crate) fn set_encoding(&mut self, now: Time, is_encoding: bool) {
-        self.detour.set_encoding(now, is_encoding);
-    }
-
-    /// Moves the reads in flight to the side that answers them sooner. They get new tickets, so a
-    /// late answer of the other side is ignored. Call it before each tick.
-    pub(crate) fn redirect_reads(&mut self, now: Time, may_answer: impl Fn(NodeId) -> bool) {
-        let leader = self.leader.node().filter(|leader| *leader != self.me);
-        self.detour.substitute =
-            leader.filter(|leader| self.detour.is_needed() && may_answer(*leader));
-        if self.detour.substitute.is_some() {
-            self.detour.is_used = true;
-            self.queues.requeue(self.reads.remove(may_relay));
-            self.ask_progress(now);
-        } else if std::mem::take(&mut self.detour.is_used) {
-            self.queues.requeue(self.relays.remove(may_relay));
+    /// Decides whether reads go to this `substitute`, and returns which reads in flight must move.
+    pub(super) fn redirect(&mut self, substitute: Option<NodeId>) -> Option<Redirection> {
+        self.substitute = substitute.filter(|_| self.is_needed());
+        let was_used = std::mem::replace(&mut self.is_used, self.substitute.is_some());
+        if self.is_used {
+            Some(Redirection::ToLeader)
+        } else {
+            was_used.then_some(Redirection::Back)
         }
     }
 
     /// Takes the queued reads that are relayed to this leader now.
-    pub(super) fn take_for_detour(&mut self, leader: NodeId) -> Vec<Pending> {
-        if !self.detour.leads_to(leader) {
+    pub(super) fn take_reads(
+        &self,
+        leader: NodeId,
+        queues: &mut RequestQueues,
+        relays: &Relays,
+    ) -> Vec<Pending> {
+        if !self.leads_to(leader) {
             return Vec::new();
         }
-        let mut reads = self.queues.remove_queries(may_relay);
+        let mut reads = queues.remove_queries(may_relay);
         if !reads.is_empty() {
-            let under_way = self.relays.iter().filter(|pending| may_relay(pending)).count();
-            let room = self.detour.window().saturating_sub(under_way);
-            self.queues.requeue(reads.split_off(room.min(reads.len())));
+            let under_way = relays.iter().filter(|pending| may_relay(pending)).count();
+            let room = self.window().saturating_sub(under_way);
+            queues.requeue(reads.split_off(room.min(reads.len())));
         }
         reads
     }
 
     /// Whether this relayed request is a read that this node could answer itself.
-    pub(super) fn is_on_detour(&self, pending: &Pending) -> bool {
-        self.detour.is_used && may_relay(pending)
+    pub(super) fn carries(&self, pending: &Pending) -> bool {
+        self.is_used && may_relay(pending)
     }
 
-    /// A detour adds no error: a read that the leader refuses waits for the state of this node.
-    pub(super) fn on_detour_response(
-        &mut self,
-        now: Time,
-        read: Pending,
-        named_leader: Option<NodeId>,
-        response: Response,
-    ) {
-        if let Response::Answer { answer, .. } = &response {
-            self.detour.on_answer(answer.len());
-            self.finish(read, response);
-        } else if named_leader.is_some_and(|leader| self.detour.leads_to(leader)) {
-            self.queues.requeue(vec![Pending { stays_local: true, ..read }]);
-        } else {
-            // The sender no longer leads.
-            self.relays.pause(now);
-            self.queues.requeue(vec![read]);
-        }
+    pub(super) fn on_answer(&mut self, bytes: usize) {
+        let before = self.answer_bytes.unwrap_or(FIRST_ANSWER_BYTES);
+        self.answer_bytes = Some(bytes.max(before - before / 16).max(ANSWER_BYTES_MIN));
+    }
+
+    fn is_needed(&self) -> bool {
+        matches!(self.phase, ReplicaPhase::Encoding | ReplicaPhase::CatchingUp { .. })
+    }
+
+    /// The number of reads that may be under way.
+    fn window(&self) -> usize {
+        (WINDOW_BYTES / self.answer_bytes.unwrap_or(FIRST_ANSWER_BYTES)).max(1)
     }
 }
 

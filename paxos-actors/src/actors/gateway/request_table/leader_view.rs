@@ -21,7 +21,6 @@ pub(super) struct LeaderView {
     /// Whether [`LeaderView::take_lost`] has returned the leader since its last sign.
     is_lost: bool,
     rejects_watchers: bool,
-    reach: Unavailable,
 }
 
 impl LeaderView {
@@ -35,22 +34,12 @@ impl LeaderView {
             answered: Time(0),
             is_lost: false,
             rejects_watchers: false,
-            reach: Unavailable::default(),
         }
     }
 
     /// The node that leads.
     pub(super) fn node(&self) -> Option<NodeId> {
         self.node
-    }
-
-    /// How many nodes this node reaches.
-    pub(super) fn reach(&self) -> Unavailable {
-        self.reach
-    }
-
-    pub(super) fn set_reach(&mut self, reach: Unavailable) {
-        self.reach = reach;
     }
 
     pub(super) fn set_network(&mut self, answer_time: Duration, minority: Option<Vec<NodeId>>) {
@@ -90,9 +79,14 @@ impl LeaderView {
     }
 
     /// Advances the timeout. The silence of a leader counts only while it `is_awaited`.
-    pub(super) fn tick(&mut self, now: Time, is_awaited: bool) -> LeaderContact {
+    pub(super) fn tick(
+        &mut self,
+        now: Time,
+        is_awaited: bool,
+        reach: Unavailable,
+    ) -> LeaderContact {
         if self.node.is_none() {
-            let alone = self.reach.reached < self.reach.needed || self.is_cut_off();
+            let alone = reach.reached < reach.needed || self.is_cut_off();
             let timeout = if alone { Duration::ZERO } else { self.timeout };
             let timed_out = self.leaderless_since.get_or_insert(now).after(timeout) <= now;
             if timed_out { LeaderContact::Lost } else { LeaderContact::Recent }

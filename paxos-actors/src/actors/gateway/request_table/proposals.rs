@@ -3,36 +3,38 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use paxos_core::internal::{AcceptedEncodings, BATCH_MAX, Commands, Entry, Origin, detach_memos};
+use paxos_core::internal::{BATCH_MAX, Commands, Entry, Origin, detach_memos};
 use paxos_core::service::batch::COMMAND_MAX;
 use paxos_core::{Proposal, Rejection, Time};
 use paxos_net::internal::Call;
 use paxos_net::protocol::Refused;
 
+use super::condition::GatewayCondition;
 use crate::actors::gateway::fair_queue::FairQueue;
 use crate::actors::gateway::pending::Pending;
+use crate::actors::state::StoreRules;
 use crate::log::known_commands::KnownCommands;
 use crate::runtime::admission::LogCapacity;
 
 /// What an identity counts in a batch besides its text. Each command may have another one.
 const NAME_BYTES: usize = 8;
 
-/// Checks an encoded command against a version of the service.
-pub type CommandCheck = fn(&[u8], u32) -> Result<(), Rejection>;
+/// What a gateway must know about the service of its node.
+#[derive(Debug)]
+pub(crate) struct ServiceRules {
+    /// Checks that every replica can apply an encoded command in a version of the service. A chosen
+    /// command that cannot be decoded would stop them all.
+    pub(crate) check_command: fn(&[u8], u32) -> Result<(), Rejection>,
+    /// During an upgrade, the gateway refuses the commands that the earlier program lacks.
+    pub(crate) known_commands: KnownCommands,
+    pub(crate) store: StoreRules,
+}
 
 /// Decides what this node may propose while it leads.
 #[derive(Debug)]
 pub(super) struct ProposalBuilder {
     batch_bytes: usize,
-    /// Checks that every replica can apply a command in this version of the service.
-    check_command: CommandCheck,
-    known_commands: KnownCommands,
-    encodings: Option<AcceptedEncodings>,
-    /// The version of the service that the cluster runs, as far as this node knows.
-    service_version: u32,
-    log_capacity: LogCapacity,
-    /// While the database lacks space: whether a command adds data, and so has to be refused.
-    adds_data: Option<fn(&[u8]) -> bool>,
+    rules: ServiceRules,
     /// Since when the disk of this node has been full.
     full_since: Option<Time>,
     /// How long commands wait for another leader while the disk is full.
@@ -40,15 +42,10 @@ pub(super) struct ProposalBuilder {
 }
 
 impl ProposalBuilder {
-    pub(super) fn new(batch_bytes: usize, leader_timeout: Duration) -> Self {
+    pub(super) fn new(batch_bytes: usize, leader_timeout: Duration, rules: ServiceRules) -> Self {
         ProposalBuilder {
             batch_bytes,
-            check_command: |_, _| Ok(()),
-            known_commands: KnownCommands::default(),
-            encodings: None,
-            service_version: 1,
-            log_capacity: LogCapacity::Open,
-            adds_data: None,
+            rules,
             full_since: None,
             // Long enough for a leadership transfer, but shorter than the timeout of a relay. After
             // a relay is repeated, a refusal would no longer be certain.
@@ -56,57 +53,42 @@ impl ProposalBuilder {
         }
     }
 
-    pub(super) fn set_command_check(&mut self, check_command: CommandCheck) {
-        self.check_command = check_command;
-    }
-
-    pub(super) fn set_known_commands(&mut self, commands: KnownCommands) {
-        self.known_commands = commands;
-    }
-
-    pub(super) fn set_accepted_encodings(&mut self, encodings: Option<AcceptedEncodings>) {
-        self.encodings = encodings;
-    }
-
-    pub(super) fn refuse_additions(&mut self, adds_data: Option<fn(&[u8]) -> bool>) {
-        self.adds_data = adds_data;
-    }
-
     /// Decodes a command when it arrives, on every node. If that ends the process, it ends the node
     /// that the client has called and can count, not one leader after the other. Only the leader
     /// refuses a command, because it may know a newer version.
-    pub(super) fn check_on_arrival(&self, pending: &mut Pending) {
-        pending.is_checked =
-            command_of(&pending.call).is_some_and(|command| self.decode(command, false).is_ok());
+    pub(super) fn check_on_arrival(&self, pending: &mut Pending, condition: &GatewayCondition) {
+        pending.is_checked = command_of(&pending.call)
+            .is_some_and(|command| self.decode(command, false, condition).is_ok());
     }
 
-    fn decode(&self, command: &[u8], is_checked: bool) -> Result<(), Rejection> {
-        if let Some(accepted) = self.encodings {
-            accepted.check(command, self.service_version)?;
+    fn decode(
+        &self,
+        command: &[u8],
+        is_checked: bool,
+        condition: &GatewayCondition,
+    ) -> Result<(), Rejection> {
+        let version = condition.service_version;
+        if let Some(accepted) = condition.encodings {
+            accepted.check(command, version)?;
         }
         if is_checked {
             return Ok(());
         }
-        (self.check_command)(command, self.service_version)?;
-        self.known_commands.check(command, self.service_version)
+        (self.rules.check_command)(command, version)?;
+        self.rules.known_commands.check(command, version)
     }
 
-    fn check(&self, pending: &Pending) -> Result<(), Refused> {
+    fn check(&self, pending: &Pending, condition: &GatewayCondition) -> Result<(), Refused> {
         let Some(command) = command_of(&pending.call) else { return Ok(()) };
-        self.decode(command, pending.is_checked).map_err(Refused::Rejected)?;
-        if self.adds_data.is_some_and(|adds_data| adds_data(command)) {
+        self.decode(command, pending.is_checked, condition).map_err(Refused::Rejected)?;
+        if condition.is_database_short && (self.rules.store.adds_data)(command) {
             Err(Refused::NoSpace)
         } else {
             Ok(())
         }
     }
 
-    pub(super) fn set_service_version(&mut self, version: u32) {
-        self.service_version = version;
-    }
-
-    pub(super) fn set_log_capacity(&mut self, now: Time, log_capacity: LogCapacity) {
-        self.log_capacity = log_capacity;
+    pub(super) fn on_log_capacity(&mut self, now: Time, log_capacity: LogCapacity) {
         match log_capacity {
             LogCapacity::Short | LogCapacity::Full => {
                 self.full_since.get_or_insert(now);
@@ -115,27 +97,23 @@ impl ProposalBuilder {
         }
     }
 
-    /// Whether the log accepts new values. If not, commands wait for the disk or the next leader.
-    pub(super) fn is_log_open(&self) -> bool {
-        self.log_capacity == LogCapacity::Open
-    }
-
     /// Whether the disk is full, and no other node has become leader in time.
     pub(super) fn is_out_of_space(&self, now: Time) -> bool {
         self.full_since.is_some_and(|since| since.after(self.full_timeout) <= now)
     }
 
     /// Takes the next proposal from the waiting requests, and returns it with the requests that it
-    /// contains. A batch holds up to `batch_bytes` bytes, or one larger command. A membership
+    /// contains. A batch has up to `batch_bytes` bytes, or one larger command. A membership
     /// change is proposed alone. Returns `None` if nothing waits.
     ///
-    /// A batch of large commands holds `growth` times as many bytes.
+    /// A batch of large commands has `growth` times as many bytes.
     /// Requests with a command that fails the check go to `rejected` instead.
     pub(super) fn gather(
         &self,
         waiting: &mut FairQueue,
         growth: usize,
         origin: Origin,
+        condition: &GatewayCondition,
         rejected: &mut Vec<(Pending, Refused)>,
     ) -> Option<(Proposal, Vec<Option<Pending>>)> {
         let bytes_max = |next: &Pending| {
@@ -152,7 +130,7 @@ impl ProposalBuilder {
         if let Some(all) = waiting.take_all(fits) {
             let mut pending: Vec<_> = all.into_iter().map(Some).collect();
             pending.retain_mut(|place| {
-                if let Some(Err(why)) = place.as_ref().map(|next| self.check(next)) {
+                if let Some(Err(why)) = place.as_ref().map(|next| self.check(next, condition)) {
                     rejected.extend(place.take().map(|next| (next, why)));
                 }
                 place.is_some()
@@ -165,7 +143,7 @@ impl ProposalBuilder {
         let mut pending = Vec::new();
         let mut size = BatchSize::default();
         while let Some(next @ Pending { call: Call::Operate(_), .. }) = waiting.front() {
-            if let Err(why) = self.check(next) {
+            if let Err(why) = self.check(next, condition) {
                 rejected.extend(waiting.pop_front().map(|pending| (pending, why)));
                 continue;
             }
@@ -176,7 +154,7 @@ impl ProposalBuilder {
         }
         if pending.is_empty() {
             // All were rejected. Only a membership change can follow them.
-            return self.gather(waiting, growth, origin, rejected);
+            return self.gather(waiting, growth, origin, condition, rejected);
         }
         Some((encode(origin, &pending), pending))
     }

@@ -28,8 +28,6 @@ pub(super) struct Reads {
     /// Whether queries may take long without delaying others. Then a group counts as in flight
     /// only until it is confirmed.
     is_pooled: bool,
-    /// The ticket of the reads that the state machine started to answer last.
-    answering: u64,
     /// The ticket of the last linearizable reads that this node confirms itself.
     own_round: u64,
     /// Whether the next such reads wait for requests that the node has received but not read.
@@ -63,14 +61,13 @@ pub(super) struct ConfirmedGroup {
 }
 
 impl Reads {
-    pub(super) fn new(confirming_max: usize) -> Self {
+    pub(super) fn new(confirming_max: usize, is_pooled: bool) -> Self {
         Reads {
             groups: BTreeMap::new(),
             confirming: BTreeMap::new(),
             confirming_max,
             is_far: false,
-            is_pooled: false,
-            answering: 0,
+            is_pooled,
             own_round: 0,
             is_gathering: false,
         }
@@ -78,10 +75,6 @@ impl Reads {
 
     pub(super) fn set_far(&mut self, is_far: bool) {
         self.is_far = is_far;
-    }
-
-    pub(super) fn set_pooled(&mut self) {
-        self.is_pooled = true;
     }
 
     /// Adds a stale read. It needs no confirmation, only every slot below `next`.
@@ -165,11 +158,6 @@ impl Reads {
         Some(ConfirmedGroup { asked, index_requests, query })
     }
 
-    /// The state machine has started to answer this group.
-    pub(super) fn set_answering(&mut self, ticket: u64) {
-        self.answering = ticket;
-    }
-
     /// Takes the requests for the next `count` answers to a group, with their confirmed level. A
     /// request is `None` if it has its response already.
     pub(super) fn take_answered(
@@ -214,10 +202,14 @@ impl Reads {
         self.take_groups(|group| group.asked_node.is_some() && group.asked.after(timeout) <= now)
     }
 
-    /// Removes all requests that match, except those that the state machine is answering now. Their
-    /// clients keep waiting, since they see that the node is alive.
-    pub(super) fn remove(&mut self, selected: impl Fn(&Pending) -> bool) -> Vec<Pending> {
-        let groups = self.groups.iter_mut().filter(|(ticket, _)| **ticket != self.answering);
+    /// Removes all requests that match, except those that the state machine is `answering` now.
+    /// Their clients keep waiting, since they see that the node is alive.
+    pub(super) fn remove(
+        &mut self,
+        answering: u64,
+        selected: impl Fn(&Pending) -> bool,
+    ) -> Vec<Pending> {
+        let groups = self.groups.iter_mut().filter(|(ticket, _)| **ticket != answering);
         let removed = groups.flat_map(|(_, group)| group.remove(&selected)).collect();
         self.take_groups(Group::is_empty);
         removed

@@ -28,7 +28,7 @@ fn open(ids: Range<u64>) -> Vec<ClientRequest> {
 /// Applies all batches as if they opened sessions. Returns the number of their requests.
 fn serve(table: &mut RequestTable, now: Time) -> usize {
     let mut served = 0;
-    for (ticket, count) in batches(table) {
+    for (ticket, count) in batches_after_turns(table, now) {
         table.applied(now, applied(ticket, vec![Outcome::Opened(SessionId(1)); count]), Slot(1));
         served += count;
     }

@@ -11,13 +11,13 @@ const TOO_FEW: Unavailable = Unavailable { reached: 1, total: 3, needed: 2 };
 fn leaderless(reach: Unavailable) -> RequestTable {
     let mut table = table_led_by(OTHER);
     table.on_effect(Time(1), led_by(None));
-    table.set_reach(reach);
+    table.set_condition(Time(1), &GatewayCondition { reach, ..healthy() });
     table.tick(Time(2));
     table.actions();
     table
 }
 
-fn watch(id: u64) -> ClientRequest {
+pub(super) fn watch(id: u64) -> ClientRequest {
     let topics = vec![TopicFilter::Prefix(String::new())];
     let after = Default::default();
     ClientRequest { id, timeout_ms: 10_000, call: Call::Watch { topics, after, max: 10 } }
@@ -65,7 +65,7 @@ fn a_node_that_reaches_no_quorum_refuses_requests_immediately() {
 #[test]
 fn a_command_that_may_have_been_logged_is_never_refused() {
     let mut table = table_led_by(ME);
-    table.set_reach(TOO_FEW);
+    table.set_condition(Time(0), &GatewayCondition { reach: TOO_FEW, ..healthy() });
     table.requests(Time(1), caller(), vec![run(1, 10_000)]);
     table.actions();
     table.on_effect(Time(2), led_by(None));

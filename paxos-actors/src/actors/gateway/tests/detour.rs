@@ -47,8 +47,9 @@ impl Follower {
 
     fn wait(&mut self, millis: u64) -> StepActions {
         self.now = self.now.after(Duration::from_millis(millis));
-        self.table.set_encoding(self.now, self.is_encoding);
-        self.table.redirect_reads(self.now, |_| self.has_suitable_leader);
+        let substitute = self.table.leader().filter(|_| self.has_suitable_leader);
+        let condition = GatewayCondition { is_encoding: self.is_encoding, substitute, ..healthy() };
+        self.table.set_condition(self.now, &condition);
         self.table.tick(self.now);
         self.actions()
     }

@@ -50,7 +50,9 @@ fn large_commands_pause_while_there_are_small_ones() {
     apply(&mut table, ms(10), small, 2);
     assert!(batches(&mut table).is_empty(), "the other large commands wait");
     table.requests(ms(11), caller(), vec![run(6, 5000)]);
-    let [small @ (_, 1)] = batches(&mut table)[..] else { panic!("a small command waits") };
+    let [small @ (_, 1)] = batches_after_turns(&mut table, ms(11))[..] else {
+        panic!("a small command waits")
+    };
     table.tick(ms(40));
     apply(&mut table, ms(50), small, 3);
     table.tick(ms(54));

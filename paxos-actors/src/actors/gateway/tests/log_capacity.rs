@@ -6,14 +6,18 @@ use crate::runtime::admission::LogCapacity;
 /// Without disk space and another leader, commands are refused after this time, in microseconds.
 const PATIENCE: u64 = 750_000;
 
+fn with_log(log_capacity: LogCapacity) -> GatewayCondition {
+    GatewayCondition { log_capacity, ..healthy() }
+}
+
 #[test]
 fn commands_wait_while_the_disk_stalls() {
     let mut table = table_led_by(ME);
-    table.set_log_capacity(Time(1), LogCapacity::Stalled);
+    table.set_condition(Time(1), &with_log(LogCapacity::Stalled));
     table.requests(Time(1), caller(), vec![run(1, 10_000)]);
     table.tick(Time(PATIENCE + 1));
     assert!(table.actions().is_empty());
-    table.set_log_capacity(Time(PATIENCE + 2), LogCapacity::Open);
+    table.set_condition(Time(PATIENCE + 2), &with_log(LogCapacity::Open));
     table.tick(Time(PATIENCE + 2));
     assert_eq!(batches(&mut table).len(), 1);
 }
@@ -21,7 +25,7 @@ fn commands_wait_while_the_disk_stalls() {
 #[test]
 fn commands_are_refused_if_the_disk_is_full_and_no_other_node_leads() {
     let mut table = table_led_by(ME);
-    table.set_log_capacity(Time(1), LogCapacity::Full);
+    table.set_condition(Time(1), &with_log(LogCapacity::Full));
     table.requests(Time(1), caller(), vec![run(1, 10_000)]);
     table.tick(Time(PATIENCE));
     assert!(table.actions().is_empty(), "another node may have space");
@@ -36,7 +40,7 @@ fn commands_are_refused_if_the_disk_is_full_and_no_other_node_leads() {
             .any(|action| matches!(action, GatewayAction::Send(LocalMessage::Read { .. }))),
         "{actions:?}"
     );
-    table.set_log_capacity(Time(PATIENCE + 3), LogCapacity::Open);
+    table.set_condition(Time(PATIENCE + 3), &with_log(LogCapacity::Open));
     table.requests(Time(PATIENCE + 3), caller(), vec![run(4, 10_000)]);
     assert_eq!(batches(&mut table).len(), 1);
 }

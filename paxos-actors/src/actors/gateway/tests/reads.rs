@@ -152,7 +152,7 @@ fn with_queries() -> (RequestTable, u64) {
 #[test]
 fn a_slow_query_is_answered_after_its_deadline_and_delays_no_earlier_answer() {
     let (mut table, ticket) = with_queries();
-    table.answering(ticket);
+    table.set_condition(Time(1), &GatewayCondition { answering: ticket, ..healthy() });
     table.tick(Time(5_000_000));
     assert!(answers(&mut table).is_empty(), "the state machine is answering them");
     for id in [1, 2] {

@@ -103,10 +103,11 @@ fn a_request_relayed_to_a_lost_leader_goes_to_the_next_one() {
 fn each_node_decodes_a_command_once_when_it_arrives() {
     thread_local!(static CHECKS: Cell<u64> = const { Cell::new(0) });
     for leader in [ME, OTHER] {
-        let mut table = table(GatewayOptions::default()).with_command_check(|_, _| {
+        let check_command = |_: &[u8], _| {
             CHECKS.set(CHECKS.get() + 1);
             Ok(())
-        });
+        };
+        let mut table = table_with(ServiceRules { check_command, ..rules() });
         table.requests(Time(0), caller(), vec![run(1, 1000)]);
         assert_eq!(CHECKS.take(), 1, "no leader is known yet");
         table.on_effect(Time(0), led_by(Some(leader)));

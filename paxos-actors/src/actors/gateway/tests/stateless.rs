@@ -7,8 +7,9 @@ use paxos_core::internal::ElectionPhase;
 use super::*;
 
 fn witness() -> RequestTable {
-    let mut table = table(GatewayOptions::default()).without_state(vec![OTHER, NodeId(3)]);
-    table.on_effect(Time(0), led_by(Some(OTHER)));
+    let mut table = table_led_by(OTHER);
+    let remote_replicas = Some(vec![OTHER, NodeId(3)]);
+    table.set_condition(Time(0), &GatewayCondition { remote_replicas, ..healthy() });
     table
 }
 
