@@ -11,6 +11,7 @@ mod request_table;
 mod schedule;
 #[cfg(test)]
 pub(crate) mod tests;
+mod turns;
 
 use std::collections::{BTreeSet, VecDeque};
 use std::future::ready;
@@ -30,7 +31,6 @@ use paxos_net::internal::{
 };
 use paxos_net::protocol::Refused;
 use tokio::sync::oneshot;
-use tokio::task::yield_now;
 
 pub use crate::config::gateway_options::GatewayOptions;
 pub use pending::Source;
@@ -38,6 +38,7 @@ use quorum_log::QuorumLog;
 pub(crate) use request_table::ServiceRules;
 use request_table::{GatewayAction, GatewayCondition, RequestTable};
 use schedule::Schedule;
+use turns::TurnCounter;
 
 use crate::actors::guard::ChangeGuard;
 use crate::applier::watches::{refuse, send_replies};
@@ -54,11 +55,6 @@ use crate::runtime::router::{Router, SharedRouter};
 /// The name of this module in the log and in `RUST_LOG`.
 const LOG_TARGET: &str = "paxos_actors::gateway";
 
-/// After a round for several reads, the gateway yields to the other tasks this many times. It stops
-/// after `GATHERING_MAX`, because commands can keep the thread busy too.
-const GATHERING_TURNS: usize = 12;
-const GATHERING_MAX: Duration = Duration::from_millis(2);
-
 /// Maximum number of leader changes that a node remembers for status reports.
 pub const CHANGES_MAX: usize = 256;
 
@@ -73,8 +69,7 @@ pub struct GatewayActor {
     condition: GatewayCondition,
     /// Whether [`GatewayActor::run_actions`] will be called.
     will_run_actions: bool,
-    /// Whether [`RequestTable::end_turn`] will be called.
-    will_end_turn: bool,
+    turns: TurnCounter,
     schedule: Schedule,
     router: SharedRouter,
     address: String,
@@ -114,7 +109,7 @@ impl GatewayActor {
             request_table: RequestTable::new(router.me, router.incarnation, options, rules),
             condition,
             will_run_actions: false,
-            will_end_turn: false,
+            turns: TurnCounter::default(),
             schedule: Schedule::default(),
             router,
             address,
@@ -130,12 +125,7 @@ impl GatewayActor {
         }
     }
 
-    fn on_effect(&mut self, now: Time, effect: Effect, context: &mut Context<Self>) {
-        if let Effect::ReadReady { ticket, .. } = effect
-            && self.request_table.begin_gathering(ticket)
-        {
-            self.gather_reads(context);
-        }
+    fn on_effect(&mut self, now: Time, effect: Effect) {
         if let Effect::Proposed { ticket, slot } = effect {
             self.guard.on_proposed(now, ticket, slot);
         }
@@ -146,24 +136,6 @@ impl GatewayActor {
         if is_new {
             self.request_table.on_effect(now, effect);
         }
-    }
-
-    /// Lets the thread send its answers and read its socket before the next round. The busier the
-    /// thread is, the longer this takes, and the more reads share that round.
-    fn gather_reads(&self, context: &mut Context<Self>) {
-        let clock = self.router.clock.clone();
-        let end = clock.now().after(GATHERING_MAX);
-        // A separate task counts the yields. The actor polls its own futures after each input, so
-        // its yields would end before the thread has read its socket.
-        let turns = actix_rt::spawn(async move {
-            for _ in (0..GATHERING_TURNS).take_while(|_| clock.now() < end) {
-                tokio::task::yield_now().await;
-            }
-        });
-        context.spawn(turns.into_actor(self).map(|_, actor, context| {
-            actor.request_table.end_gathering(actor.router.clock.now());
-            actor.run_actions(context);
-        }));
     }
 
     /// Reads what the other actors publish, and passes the whole condition to the table.
@@ -192,17 +164,17 @@ impl GatewayActor {
         }
     }
 
-    /// Lets the thread read further commands, if the next batch waits for that.
-    fn end_turn_later(&mut self, context: &mut Context<Self>) {
-        if self.request_table.needs_turn() && !std::mem::replace(&mut self.will_end_turn, true) {
-            // Only a task of its own is sure to yield: an actor may poll its futures repeatedly.
-            context.spawn(actix_rt::spawn(yield_now()).into_actor(self).map(
-                |_, actor, context| {
-                    actor.will_end_turn = false;
-                    actor.request_table.end_turn(actor.router.clock.now());
-                    actor.run_actions(context);
-                },
-            ));
+    /// Lets the thread read further requests, if the next batch or round waits for that.
+    fn count_turns(&mut self, context: &mut Context<Self>) {
+        if let Some(wait) = self.request_table.turn_wait()
+            && let Some(task) = self.turns.count(wait, &self.router.clock)
+        {
+            context.spawn(task.into_actor(self).map(|turns, actor, context| {
+                actor.turns.reset();
+                // The task fails only if the runtime of the node ends.
+                actor.request_table.end_turns(actor.router.clock.now(), turns.unwrap_or(1));
+                actor.run_actions(context);
+            }));
         }
     }
 
@@ -214,7 +186,7 @@ impl GatewayActor {
             self.router.gauges.add_commit(took);
         }
         let mut actions = self.request_table.actions().into_iter();
-        self.end_turn_later(context);
+        self.count_turns(context);
         while let Some(action) = actions.next() {
             match action {
                 GatewayAction::Send(message) => self.router.send_local(message),
@@ -477,7 +449,7 @@ impl Handler<GatewayInput> for GatewayActor {
             GatewayInput::LinkChanged(peer, up) => self.request_table.link_changed(now, peer, up),
             GatewayInput::Effects(effects) => {
                 for effect in effects {
-                    self.on_effect(now, effect, context);
+                    self.on_effect(now, effect);
                 }
             }
             GatewayInput::Applied(batches, next) => {

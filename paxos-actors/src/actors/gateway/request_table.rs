@@ -36,6 +36,7 @@ use paxos_net::internal::{
 use paxos_net::protocol::Refused;
 
 use super::pending::{AdmissionKind, Connection, Pending, Source};
+use super::turns::TurnWait;
 use crate::actors::guard::{GuardedChange, GuardedTransfer};
 use crate::config::gateway_options::GatewayOptions;
 use crate::runtime::admission::LogCapacity;
@@ -175,14 +176,17 @@ impl RequestTable {
         self.leader.node()
     }
 
-    /// Whether commands wait for [`RequestTable::end_turn`].
-    pub(crate) fn needs_turn(&self) -> bool {
-        self.batch_delay.needs_turn()
+    /// When the actor has to call [`RequestTable::end_turns`]. Delayed commands need each turn,
+    /// because their delay depends on the turns in which further ones arrive.
+    pub(super) fn turn_wait(&self) -> Option<TurnWait> {
+        if self.batch_delay.needs_turn() { Some(TurnWait::ONE) } else { self.reads.gathering() }
     }
 
-    /// The thread has run its other tasks, and has polled its sockets.
-    pub(crate) fn end_turn(&mut self, now: Time) {
+    /// The thread has run its other tasks and has polled its sockets this many times.
+    pub(super) fn end_turns(&mut self, now: Time, turns: usize) {
+        // If there were several turns, the delayed commands have arrived in the last one.
         self.batch_delay.end_turn();
+        self.reads.end_turns(now, turns);
         self.unsent = Some(now);
     }
 
@@ -356,17 +360,6 @@ impl RequestTable {
             Ok(to) => self.actions.push(GatewayAction::Send(self.transfers.start(pending, to))),
             Err(why) => self.finish(pending, Response::Refused(why)),
         }
-    }
-
-    /// The reads of this ticket are about to be confirmed. Returns whether the next round waits for
-    /// [`RequestTable::end_gathering`].
-    pub(super) fn begin_gathering(&mut self, ticket: u64) -> bool {
-        self.reads.begin_gathering(ticket)
-    }
-
-    pub(super) fn end_gathering(&mut self, now: Time) {
-        self.reads.end_gathering();
-        self.unsent = Some(now);
     }
 
     /// The queue of the state machine is full, so the queries of this ticket are refused.
@@ -732,7 +725,7 @@ impl RequestTable {
         if let Some(asked) = self.freshness.asked_at(ticket) {
             return self.freshness.record(next, asked);
         }
-        let Some(group) = self.reads.confirm(ticket, next, level) else { return };
+        let Some(group) = self.reads.confirm(now, ticket, next, level) else { return };
         self.freshness.record(next, group.asked);
         for pending in group.index_requests {
             self.finish(pending, Response::Index { next, level });

@@ -19,6 +19,7 @@ use paxos_net::internal::{
 use paxos_net::protocol::Refused;
 
 use super::request_table::{GatewayAction, GatewayCondition, RequestTable, ServiceRules};
+use super::turns::TurnWait;
 use super::{CHANGES_MAX, GatewayOptions, Source, remember};
 use crate::actors::state::StoreRules;
 use crate::log::known_commands::KnownCommands;
@@ -97,8 +98,8 @@ fn read_at(id: u64, level: ReadLevel, next: u64) -> ClientRequest {
 /// The pending actions, and those that follow once the thread has read its socket.
 fn actions_after_turns(table: &mut RequestTable, now: Time) -> Vec<GatewayAction> {
     let mut actions = table.actions();
-    while table.needs_turn() {
-        table.end_turn(now);
+    while let Some(wait) = table.turn_wait() {
+        table.end_turns(now, wait.turns);
         actions.extend(table.actions());
     }
     actions
@@ -126,7 +127,7 @@ fn commands(proposal: &Proposal) -> usize {
 /// The batches among the pending actions: ticket and number of commands.
 fn batches(table: &mut RequestTable) -> Vec<(u64, usize)> {
     let actions = table.actions();
-    assert!(!table.needs_turn(), "further commands are delayed");
+    assert_ne!(table.turn_wait(), Some(TurnWait::ONE), "further commands are delayed");
     batches_in(actions)
 }
 

@@ -7,6 +7,7 @@ use paxos_core::{NodeId, ReadLevel, Slot, Time};
 use paxos_net::internal::{Call, ClientRequest, Forwarded, Relay};
 
 use crate::actors::gateway::pending::Pending;
+use crate::actors::gateway::turns::TurnWait;
 use crate::runtime::messages::QueryGroup;
 
 /// Timeout of a request for a read index at the leader's gateway.
@@ -15,6 +16,11 @@ const INDEX_TIMEOUT_MS: u64 = 5_000;
 /// The limit of confirmations in flight if they cross a far link. A read must not wait for the
 /// round trip of an earlier one.
 const FAR_CONFIRMING_MAX: usize = 1024;
+
+/// After a round for several reads, the next one waits for this many turns. The wait ends after
+/// `GATHERING_MAX`, because commands can keep the thread busy too.
+const GATHERING_TURNS: usize = 12;
+const GATHERING_MAX: Duration = Duration::from_millis(2);
 
 /// The reads in flight.
 #[derive(Debug)]
@@ -30,8 +36,8 @@ pub(super) struct Reads {
     is_pooled: bool,
     /// The ticket of the last linearizable reads that this node confirms itself.
     own_round: u64,
-    /// Whether the next such reads wait for requests that the node has received but not read.
-    is_gathering: bool,
+    /// How long the next such reads wait for requests that the node has received but not read.
+    gathering: Option<TurnWait>,
 }
 
 /// Reads that share one confirmation.
@@ -69,7 +75,7 @@ impl Reads {
             is_far: false,
             is_pooled,
             own_round: 0,
-            is_gathering: false,
+            gathering: None,
         }
     }
 
@@ -101,20 +107,15 @@ impl Reads {
     /// Whether linearizable reads at the leader stay queued, to share the next round. With a near
     /// quorum, the proposer has only one round with reads at a time.
     pub(super) fn waits_for_round(&self) -> bool {
-        !self.is_far && (self.is_gathering || self.unconfirmed().is_some())
+        !self.is_far && (self.gathering.is_some() || self.unconfirmed().is_some())
     }
 
-    /// Call it before this ticket is confirmed. Returns false if there is no sign of many readers.
-    pub(super) fn begin_gathering(&mut self, ticket: u64) -> bool {
-        let begins = ticket == self.own_round
-            && !self.is_far
-            && self.unconfirmed().is_some_and(|group| group.pending.len() > 1);
-        self.is_gathering |= begins;
-        begins
+    pub(super) fn gathering(&self) -> Option<TurnWait> {
+        self.gathering
     }
 
-    pub(super) fn end_gathering(&mut self) {
-        self.is_gathering = false;
+    pub(super) fn end_turns(&mut self, now: Time, turns: usize) {
+        self.gathering = self.gathering.and_then(|wait| wait.after(turns, || now));
     }
 
     /// Adds reads that share one confirmation, by `asked_node` or else by this node.
@@ -139,10 +140,20 @@ impl Reads {
     /// Confirms a group with the read index `next`. Returns `None` if the group no longer waits.
     pub(super) fn confirm(
         &mut self,
+        now: Time,
         ticket: u64,
         next: Slot,
         level: ReadLevel,
     ) -> Option<ConfirmedGroup> {
+        // Several reads in one round are a sign of many readers. If the thread first sends their
+        // answers and reads its socket, more reads share the next round.
+        if ticket == self.own_round
+            && !self.is_far
+            && self.unconfirmed().is_some_and(|group| group.pending.len() > 1)
+        {
+            let until = Some(now.after(GATHERING_MAX));
+            self.gathering = Some(TurnWait { turns: GATHERING_TURNS, until });
+        }
         let group = self.groups.get_mut(&ticket)?;
         group.asked_node = None;
         group.confirmed = level;

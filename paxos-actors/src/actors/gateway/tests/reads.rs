@@ -196,15 +196,17 @@ fn reads_of_disconnected_clients_do_not_use_up_the_share_of_their_identity() {
     assert_eq!((table.waiting(), answers(&mut table).len()), (1, 0));
 }
 
+/// The tickets of the rounds among the pending actions.
+fn rounds(table: &mut RequestTable) -> Vec<u64> {
+    let ticket = |action| match action {
+        GatewayAction::Send(LocalMessage::Read { ticket, .. }) => Some(ticket),
+        _ => None,
+    };
+    table.actions().into_iter().filter_map(ticket).collect()
+}
+
 #[test]
 fn reads_that_arrive_during_a_round_share_the_next_one_which_waits_for_no_query() {
-    let rounds = |table: &mut RequestTable| -> Vec<u64> {
-        let ticket = |action| match action {
-            GatewayAction::Send(LocalMessage::Read { ticket, .. }) => Some(ticket),
-            _ => None,
-        };
-        table.actions().into_iter().filter_map(ticket).collect()
-    };
     let ready =
         |ticket| Effect::ReadReady { ticket, next: Slot(8), level: ReadLevel::Linearizable };
     let mut table = table_led_by(ME);
@@ -214,15 +216,41 @@ fn reads_that_arrive_during_a_round_share_the_next_one_which_waits_for_no_query(
         table.requests(Time(1), caller(), vec![read(id)]);
         assert!(rounds(&mut table).is_empty());
     }
-    assert!(!table.begin_gathering(first), "a single reader never waits");
     table.on_effect(Time(2), ready(first));
+    assert_eq!(table.turn_wait(), None, "a single reader never waits");
     let [second] = rounds(&mut table)[..] else { panic!("one round for both") };
     assert_eq!(answer_here(&mut table, 2, first, 8).len(), 1);
 
-    assert!(table.begin_gathering(second));
     table.on_effect(Time(3), ready(second));
     table.requests(Time(3), caller(), vec![read(4)]);
     assert!(rounds(&mut table).is_empty());
-    table.end_gathering(Time(3));
+    assert_eq!(table.turn_wait(), Some(TurnWait { turns: 12, until: Some(Time(2003)) }));
+    table.end_turns(Time(3), 12);
     assert_eq!(rounds(&mut table).len(), 1);
+}
+
+#[test]
+fn reads_gather_for_two_milliseconds_at_most() {
+    let (mut table, _) = with_queries();
+    table.requests(Time(1), caller(), vec![read(3)]);
+    table.end_turns(Time(2000), 1);
+    assert!(rounds(&mut table).is_empty());
+    table.end_turns(Time(2001), 1);
+    assert_eq!(rounds(&mut table).len(), 1);
+}
+
+#[test]
+fn the_same_turns_count_for_commands_and_for_reads() {
+    let (mut table, _) = with_queries();
+    table.requests(Time(1), caller(), vec![run(3, 1000), run(4, 1000)]);
+    assert_eq!(batches(&mut table).len(), 1);
+    table.requests(Time(1), caller(), vec![run(5, 1000), read(6)]);
+    // The command has arrived in the fifth turn of the reads.
+    for turns in [5, 1, 1] {
+        assert!(table.actions().is_empty());
+        assert_eq!(table.turn_wait(), Some(TurnWait::ONE));
+        table.end_turns(Time(1), turns);
+    }
+    assert_eq!(batches(&mut table).len(), 1);
+    assert_eq!(table.turn_wait().unwrap().turns, 12 - 7);
 }
