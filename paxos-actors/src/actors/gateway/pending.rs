@@ -1,6 +1,7 @@
 //! Requests that wait at a gateway.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use paxos_core::internal::{Origin, Reconfigure};
 use paxos_core::{NodeId, ReadLevel, Time};
@@ -11,6 +12,12 @@ use paxos_net::protocol::Refused;
 
 /// Commands from this size in bytes on are large.
 const LARGE: usize = 64 << 10;
+
+/// Maximum waiting time of a request in ms.
+const TIMEOUT_MAX_MS: u64 = 60_000;
+
+/// Maximum waiting time of a membership change or a transfer in ms. They last several commands.
+const PROCEDURE_TIMEOUT_MAX_MS: u64 = 3_600_000;
 
 /// The sender of a request, which receives the response.
 #[derive(Clone, Debug)]
@@ -60,6 +67,35 @@ pub(super) struct Pending {
 }
 
 impl Pending {
+    /// A request that arrives now.
+    pub(super) fn new(
+        now: Time,
+        source: Source,
+        connection: Connection,
+        identity: Arc<str>,
+        request: ClientRequest,
+    ) -> Self {
+        let ClientRequest { id, timeout_ms, call } = request;
+        let timeout_max_ms = match call {
+            Call::Reconfigure { .. } | Call::Transfer { .. } => PROCEDURE_TIMEOUT_MAX_MS,
+            _ => TIMEOUT_MAX_MS,
+        };
+        let mut pending = Pending {
+            source,
+            connection,
+            id,
+            identity,
+            call,
+            deadline: now.after(Duration::from_millis(timeout_ms.min(timeout_max_ms))),
+            admission: AdmissionKind::Ordinary,
+            may_be_logged: false,
+            stays_local: false,
+            is_checked: false,
+        };
+        pending.recognise_rejoin();
+        pending
+    }
+
     /// Identifies the request among those that wait.
     pub(super) fn key(&self) -> (Connection, u64) {
         (self.connection, self.id)
@@ -86,17 +122,6 @@ impl Pending {
     /// that a peer relays is forged.
     pub(super) fn is_from_admin(&self) -> bool {
         matches!(self.source, Source::Client(_)) && is_admin(&self.identity)
-    }
-
-    /// If a node asks for its own rejoin, the request gets the identity that marks one in the log.
-    pub(super) fn recognise_rejoin(&mut self) {
-        if let Some(node) = self.identity.strip_prefix("peer/").and_then(|id| id.parse().ok())
-            && let Call::Reconfigure(request) = &self.call
-            && request.is_rejoin
-            && !request.is_forced
-        {
-            self.identity = Reconfigure::by_rejoin_of(NodeId(node)).into();
-        }
     }
 
     /// The node that asks for its rejoin. Like the request of an admin, this is never relayed.
@@ -167,6 +192,17 @@ impl Pending {
             return Response::Unknown { why };
         }
         response
+    }
+
+    /// If a node asks for its own rejoin, the request gets the identity that marks one in the log.
+    fn recognise_rejoin(&mut self) {
+        if let Some(node) = self.identity.strip_prefix("peer/").and_then(|id| id.parse().ok())
+            && let Call::Reconfigure(request) = &self.call
+            && request.is_rejoin
+            && !request.is_forced
+        {
+            self.identity = Reconfigure::by_rejoin_of(NodeId(node)).into();
+        }
     }
 }
 

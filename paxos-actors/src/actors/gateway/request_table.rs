@@ -1,12 +1,15 @@
 //! The requests that wait at a gateway. Pure, like a role: time is an argument.
 //!
-//! A request within the `quota` waits in the `queues`. Once a leader is known, it moves to one of
-//! `batches`, `reads`, `relays` and `transfers`. It leaves that part with its response, or returns
-//! to the queues. Each part owns its state; the table moves requests between the parts and creates
-//! the actions. A membership change or a transfer first waits for a verdict of the
-//! [guard](crate::actors::guard). During a snapshot, the `detour` moves the reads of a follower to
-//! the `relays`.
+//! A request that passes the `screening` and is within the `quota` waits in the `queues`. Once a
+//! leader is known, it moves to one of `batches`, `reads`, `relays` and `transfers`. It leaves that
+//! part with its response, or returns to the queues. A membership change or a transfer first waits
+//! for a verdict of the [guard](crate::actors::guard). During a snapshot, the `detour` moves the
+//! reads of a follower to the `relays`.
+//!
+//! Each part has its own fields and rules. The table only moves requests between the parts, and
+//! ensures that each request gets exactly one response.
 
+mod actions;
 mod batch_delay;
 mod batches;
 mod condition;
@@ -19,6 +22,7 @@ mod queues;
 mod quota;
 mod reads;
 mod relays;
+mod screening;
 mod session_pacer;
 mod tickets;
 mod transfers;
@@ -27,20 +31,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use paxos_core::internal::{ElectionPhase, Outcome, Paths};
-use paxos_core::service::batch::COMMAND_MAX;
+use paxos_core::internal::{Outcome, Paths};
 use paxos_core::{Effect, LeaderChange, LocalMessage, NodeId, ReadLevel, Rejection, Slot, Time};
 use paxos_net::internal::{
-    Call, Caller, ClientRequest, ClientResponse, Forwarded, Relay, Response, Unavailable,
+    Call, Caller, ClientRequest, ClientResponse, Forwarded, Relay, Response,
 };
 use paxos_net::protocol::Refused;
 
-use super::pending::{AdmissionKind, Connection, Pending, Source};
+use super::pending::{Connection, Pending, Source};
 use super::turns::TurnWait;
 use crate::actors::guard::{GuardedChange, GuardedTransfer};
 use crate::config::gateway_options::GatewayOptions;
 use crate::runtime::admission::LogCapacity;
-use crate::runtime::messages::{AppliedBatch, PooledAnswer, QueryGroup, WatchRequest};
+use crate::runtime::messages::{AppliedBatch, PooledAnswer};
+pub(super) use actions::GatewayAction;
 use batch_delay::BatchDelay;
 use batches::Batches;
 pub(super) use condition::GatewayCondition;
@@ -56,34 +60,8 @@ use relays::{RelayBuilder, Relays};
 use tickets::Tickets;
 use transfers::Transfers;
 
-/// Maximum waiting time of a request in ms.
-const TIMEOUT_MAX_MS: u64 = 60_000;
-
-/// Maximum waiting time of a membership change or a transfer in ms. They last several commands.
-const PROCEDURE_TIMEOUT_MAX_MS: u64 = 3_600_000;
-
 /// Ticks refuse an expired request long before this time has passed, unless the process is paused.
 const PAUSE_MIN: Duration = Duration::from_millis(500);
-
-/// What the actor has to do for the request table.
-#[derive(Debug)]
-pub enum GatewayAction {
-    /// Send a message to the roles of this node.
-    Send(LocalMessage),
-    /// Send queries to the state machine.
-    Query(QueryGroup),
-    /// Send a watcher to the state machine.
-    Watch(WatchRequest),
-    /// Reject all waiting watchers, because this node reaches no leader.
-    RejectWatchers(Unavailable),
-    /// Relay requests or responses to the gateway of another node.
-    Relay(NodeId, Relay),
-    /// Send a response.
-    Reply(Source, ClientResponse),
-    /// Answer a request that concerns this node itself: the caller, the id of the request and the
-    /// call.
-    Serve(Arc<Caller>, u64, Call),
-}
 
 /// The state of a gateway.
 #[derive(Debug)]
@@ -156,19 +134,12 @@ impl RequestTable {
 
     /// Adapts the timeouts and the windows to a new measurement of the links.
     pub(super) fn links_measured(&mut self, now: Time, paths: Paths) {
-        let Paths { quorum, leader, slowest, minority, .. } = paths;
-        self.batches.set_quorum_link(quorum);
-        self.reads.set_far(quorum.is_far() || leader.is_far());
+        self.batches.set_quorum_link(paths.quorum);
+        self.reads.set_far(paths.quorum.is_far() || paths.leader.is_far());
         // A relay crosses to the leader and then to a quorum, and can lose a packet on each way.
-        let answer_time = 6 * slowest.timeout();
-        self.relays.set_delays(answer_time, leader.relay_lag);
-        self.leader.set_network(answer_time, minority);
-        // On a slow link, the answers of the leader wait behind large relays.
-        if let Some(node) = self.leader.node()
-            && leader.carries_relays
-        {
-            self.leader.on_response(now, node);
-        }
+        let answer_time = 6 * paths.slowest.timeout();
+        self.relays.set_delays(answer_time, paths.leader.relay_lag);
+        self.leader.links_measured(now, answer_time, paths);
     }
 
     /// The current leader, as far as this node knows.
@@ -216,7 +187,8 @@ impl RequestTable {
         let connection = Connection::Direct(caller.connection);
         let source = Source::Client(Arc::new(caller));
         for request in requests {
-            self.admit(now, source.clone(), connection, identity.clone(), request);
+            let pending = Pending::new(now, source.clone(), connection, identity.clone(), request);
+            self.admit(now, pending);
         }
         self.unsent = Some(now);
     }
@@ -231,7 +203,9 @@ impl RequestTable {
                         continue;
                     }
                     let connection = Connection::Relayed(from, connection);
-                    self.admit(now, Source::Peer(from), connection, identity.into(), request);
+                    let source = Source::Peer(from);
+                    let pending = Pending::new(now, source, connection, identity.into(), request);
+                    self.admit(now, pending);
                 }
             }
             Relay::Responses(responses) => {
@@ -295,15 +269,7 @@ impl RequestTable {
             self.actions.reserve(requests.len() + 1);
             for (pending, outcome) in requests.into_iter().zip(outcomes) {
                 let Some(pending) = pending else { continue };
-                let response = match outcome {
-                    // Another copy may have run.
-                    Outcome::Rejected(Rejection::Overtaken) => {
-                        Response::Unknown { why: self.condition.reach }
-                    }
-                    Outcome::Rejected(rejection) => Response::Refused(Refused::Rejected(rejection)),
-                    done => Response::Done(done),
-                };
-                self.finish(pending, response);
+                self.finish(pending, batches::response(outcome, self.condition.reach));
             }
         }
         // Another value was chosen in the slot of these batches, so they were not applied.
@@ -327,7 +293,7 @@ impl RequestTable {
         if !self.freshness.asked_recently(now) {
             let ticket = self.tickets.take();
             self.freshness.on_question(now, ticket);
-            self.request_confirmation(ticket, ReadLevel::Lease, leader);
+            self.actions.push(GatewayAction::ask_index(self.me, leader, ticket, ReadLevel::Lease));
         }
     }
 
@@ -422,81 +388,19 @@ impl RequestTable {
         self.refuse_removed(dropped);
     }
 
-    fn admit(
-        &mut self,
-        now: Time,
-        source: Source,
-        connection: Connection,
-        identity: Arc<str>,
-        request: ClientRequest,
-    ) {
-        let ClientRequest { id, timeout_ms, call } = request;
-        if call.payload_size() > COMMAND_MAX {
-            let size = call.payload_size() as u64;
-            let limit = COMMAND_MAX as u64;
-            return self.reply(source, id, Response::Refused(Refused::TooLarge { size, limit }));
+    fn admit(&mut self, now: Time, mut pending: Pending) {
+        if let Some(response) =
+            screening::immediate_response(&pending, &self.condition, &self.leader)
+        {
+            return self.answer(pending, response);
         }
-        let timeout_max_ms = match call {
-            Call::Reconfigure { .. } | Call::Transfer { .. } => PROCEDURE_TIMEOUT_MAX_MS,
-            _ => TIMEOUT_MAX_MS,
-        };
-        let deadline = now.after(Duration::from_millis(timeout_ms.min(timeout_max_ms)));
-        let mut pending = Pending {
-            source,
-            connection,
-            id,
-            identity,
-            call,
-            deadline,
-            admission: AdmissionKind::Ordinary,
-            may_be_logged: false,
-            stays_local: false,
-            is_checked: false,
-        };
-        pending.recognise_rejoin();
-        match pending.call {
-            Call::Ping => return self.answer(pending, Response::Pong),
-            // Only a peer can pass such a call to the gateway, and a correct one never does.
-            _ if pending.call.bypasses_gateway() => {
-                return self.answer(pending, Response::Refused(Refused::Unsupported));
-            }
-            _ if pending.call.needs_admin()
-                && !pending.is_from_admin()
-                && pending.rejoining_node().is_none() =>
-            {
-                let identity = pending.identity.to_string();
-                return self.answer(pending, Response::Refused(Refused::NotAllowed { identity }));
-            }
-            _ if self.condition.remote_replicas.is_some() && pending.call.needs_state_here() => {
-                let ask = self.condition.remote_replicas.clone().unwrap_or_default();
-                return self.answer(pending, Response::Refused(Refused::NoState { ask }));
-            }
-            _ if self.is_unavailable_for(&pending.call) => {
-                let why = Refused::Unavailable(self.condition.reach);
-                return self.answer(pending, Response::Refused(why));
-            }
-            _ if pending.call.is_for_called_node() => {
-                // Gateways do not relay these requests.
-                if let Source::Client(caller) = pending.source {
-                    self.actions.push(match pending.call {
-                        Call::Watch { topics, after, max } => GatewayAction::Watch(WatchRequest {
-                            caller,
-                            id,
-                            topics,
-                            after,
-                            max,
-                            until: deadline,
-                        }),
-                        call => GatewayAction::Serve(caller, id, call),
-                    });
-                }
-                return;
-            }
-            _ => {}
+        if pending.call.is_for_called_node() {
+            return self.actions.extend(GatewayAction::serve(pending));
         }
         if !self.quota.try_add(&mut pending) {
             return self.answer(pending, Response::Refused(Refused::Busy));
         }
+        let deadline = pending.deadline;
         self.expires = Some(self.expires.map_or(deadline, |known| known.min(deadline)));
         if let Call::Query { level: ReadLevel::Stale, next, .. } = pending.call {
             let ticket = self.tickets.take();
@@ -505,18 +409,6 @@ impl RequestTable {
         } else {
             self.proposals.check_on_arrival(&mut pending, &self.condition);
             self.queues.admit(now, pending);
-        }
-    }
-
-    fn is_unavailable_for(&self, call: &Call) -> bool {
-        match call {
-            Call::Operate(_) | Call::Query { .. } | Call::Watch { .. }
-                if self.condition.is_forming =>
-            {
-                true
-            }
-            Call::Watch { .. } => self.condition.has_forked || self.leader.rejects_watchers(),
-            call => self.condition.has_forked && !call.is_for_called_node(),
         }
     }
 
@@ -532,7 +424,7 @@ impl RequestTable {
         for pending in self.queues.commands().take_late(now) {
             self.finish(pending, Response::Refused(Refused::Busy));
         }
-        self.start_transfers(now, leader);
+        self.sort_transfers(now, leader);
         if leader == self.me {
             self.propose(now);
             self.start_reads(now, leader);
@@ -551,7 +443,7 @@ impl RequestTable {
 
     /// Answers the requested transfers that are complete. The others go to the guard if this node
     /// leads; otherwise they stay queued for a relay.
-    fn start_transfers(&mut self, now: Time, leader: NodeId) {
+    fn sort_transfers(&mut self, now: Time, leader: NodeId) {
         let is_complete = |pending: &Pending| transfers::is_complete(pending, leader);
         let requests = if leader == self.me {
             self.queues.remove_queries(transfers::is_transfer)
@@ -608,8 +500,7 @@ impl RequestTable {
         let asked_node = (leader != self.me).then_some(leader);
         let has_detour = self.detour.leads_to(leader);
         for level in [ReadLevel::Linearizable, ReadLevel::Lease] {
-            let needs_round = level == ReadLevel::Linearizable && leader == self.me;
-            if !self.reads.has_room(level) || (needs_round && self.reads.waits_for_round()) {
+            if !self.reads.has_room(level, asked_node) {
                 continue;
             }
             let requests = self.queues.remove_queries(|pending| {
@@ -618,18 +509,9 @@ impl RequestTable {
             if !requests.is_empty() {
                 let ticket = self.tickets.take();
                 self.reads.add_group(now, ticket, level, asked_node, requests);
-                self.request_confirmation(ticket, level, leader);
+                self.actions.push(GatewayAction::ask_index(self.me, leader, ticket, level));
             }
         }
-    }
-
-    /// Requests a read index from the roles of this node, or from the leader's gateway.
-    fn request_confirmation(&mut self, ticket: u64, level: ReadLevel, leader: NodeId) {
-        self.actions.push(if leader == self.me {
-            GatewayAction::Send(LocalMessage::Read { ticket, level })
-        } else {
-            GatewayAction::Relay(leader, reads::index_request(self.me, ticket, level))
-        });
     }
 
     /// Relays the waiting requests to the leader; reads only if this node has no state, or is busy
@@ -734,12 +616,7 @@ impl RequestTable {
     }
 
     fn on_leader_change(&mut self, now: Time, change: &LeaderChange) {
-        // A leader that leaves in order says so before another one is elected.
-        let has_vanished = match change.leader {
-            None => matches!(change.took, Some(ElectionPhase::Detect(_))),
-            Some(ballot) => self.leader.node() != Some(ballot.node),
-        };
-        if has_vanished {
+        if self.leader.vanishes_with(change) {
             self.return_relayed_queries();
         }
         self.leader.on_change(now, change.leader.map(|ballot| ballot.node));
@@ -849,13 +726,9 @@ impl RequestTable {
         self.leader.node().filter(|leader| *leader != self.me)
     }
 
-    fn reply(&mut self, source: Source, id: u64, response: Response) {
-        let response = ClientResponse { id, leader: self.leader.node(), response };
-        self.actions.push(GatewayAction::Reply(source, response));
-    }
-
     fn answer(&mut self, pending: Pending, response: Response) {
-        self.reply(pending.source, pending.id, response);
+        let response = ClientResponse { id: pending.id, leader: self.leader.node(), response };
+        self.actions.push(GatewayAction::Reply(pending.source, response));
     }
 
     fn finish_read(

@@ -3,8 +3,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use paxos_core::internal::LinkMeasurement;
-use paxos_core::{Slot, Time};
+use paxos_core::internal::{LinkMeasurement, Outcome};
+use paxos_core::{Rejection, Slot, Time};
+use paxos_net::internal::{Response, Unavailable};
+use paxos_net::protocol::Refused;
 
 use crate::actors::gateway::command_queue::CommandQueue;
 use crate::actors::gateway::fair_queue::FairQueue;
@@ -182,5 +184,15 @@ impl Batch {
 
     fn into_requests(self) -> impl Iterator<Item = Pending> {
         self.pending.into_iter().flatten()
+    }
+}
+
+/// The response to a request whose batch was applied.
+pub(super) fn response(outcome: Outcome, reach: Unavailable) -> Response {
+    match outcome {
+        // Another copy may have run.
+        Outcome::Rejected(Rejection::Overtaken) => Response::Unknown { why: reach },
+        Outcome::Rejected(rejection) => Response::Refused(Refused::Rejected(rejection)),
+        done => Response::Done(done),
     }
 }

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use paxos_core::{NodeId, Time};
+use paxos_core::internal::{ElectionPhase, Paths};
+use paxos_core::{LeaderChange, NodeId, Time};
 use paxos_net::internal::Unavailable;
 
 /// The leader, as far as this node knows, and whether it answers.
@@ -42,9 +43,15 @@ impl LeaderView {
         self.node
     }
 
-    pub(super) fn set_network(&mut self, answer_time: Duration, minority: Option<Vec<NodeId>>) {
+    pub(super) fn links_measured(&mut self, now: Time, answer_time: Duration, paths: Paths) {
         self.timeout = self.timeout_min.max(answer_time);
-        self.minority = minority;
+        self.minority = paths.minority;
+        // On a slow link, the answers of the leader wait behind large relays.
+        if let Some(node) = self.node
+            && paths.leader.carries_relays
+        {
+            self.on_response(now, node);
+        }
     }
 
     /// Whether this node can neither relay to a leader nor take part in an election. Heartbeats do
@@ -52,6 +59,15 @@ impl LeaderView {
     fn is_cut_off(&self) -> bool {
         let lacks_leader = |reached: &Vec<_>| self.node.is_none_or(|node| !reached.contains(&node));
         self.minority.as_ref().is_some_and(lacks_leader)
+    }
+
+    /// Whether the leader has vanished with this change. One that leaves in order says so before
+    /// another one is elected.
+    pub(super) fn vanishes_with(&self, change: &LeaderChange) -> bool {
+        match change.leader {
+            None => matches!(change.took, Some(ElectionPhase::Detect(_))),
+            Some(ballot) => self.node != Some(ballot.node),
+        }
     }
 
     pub(super) fn on_change(&mut self, now: Time, leader: Option<NodeId>) {

@@ -4,14 +4,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use paxos_core::{NodeId, ReadLevel, Slot, Time};
-use paxos_net::internal::{Call, ClientRequest, Forwarded, Relay};
+use paxos_net::internal::Call;
 
 use crate::actors::gateway::pending::Pending;
 use crate::actors::gateway::turns::TurnWait;
 use crate::runtime::messages::QueryGroup;
-
-/// Timeout of a request for a read index at the leader's gateway.
-const INDEX_TIMEOUT_MS: u64 = 5_000;
 
 /// The limit of confirmations in flight if they cross a far link. A read must not wait for the
 /// round trip of an earlier one.
@@ -98,16 +95,18 @@ impl Reads {
         query
     }
 
-    /// Whether another confirmation of this level may be in flight.
-    pub(super) fn has_room(&self, level: ReadLevel) -> bool {
+    /// Whether another confirmation of this level may begin, by `asked_node` or else by this node.
+    pub(super) fn has_room(&self, level: ReadLevel, asked_node: Option<NodeId>) -> bool {
         let confirming = self.confirming.get(&level).copied().unwrap_or_default();
-        confirming < self.confirming_max || (self.is_far && confirming < FAR_CONFIRMING_MAX)
-    }
-
-    /// Whether linearizable reads at the leader stay queued, to share the next round. With a near
-    /// quorum, the proposer has only one round with reads at a time.
-    pub(super) fn waits_for_round(&self) -> bool {
-        !self.is_far && (self.gathering.is_some() || self.unconfirmed().is_some())
+        if self.is_far {
+            return confirming < self.confirming_max.max(FAR_CONFIRMING_MAX);
+        }
+        // With a near quorum, the proposer has only one round with reads at a time. Further reads
+        // stay queued, to share the next one.
+        let needs_round = level == ReadLevel::Linearizable && asked_node.is_none();
+        let waits_for_round =
+            needs_round && (self.gathering.is_some() || self.unconfirmed().is_some());
+        confirming < self.confirming_max && !waits_for_round
     }
 
     pub(super) fn gathering(&self) -> Option<TurnWait> {
@@ -289,11 +288,4 @@ pub(super) fn level(pending: &Pending) -> Option<ReadLevel> {
         Call::ReadIndex { level } | Call::Query { level, .. } => Some(level),
         _ => None,
     }
-}
-
-/// The request of node `me` for a read index from the leader's gateway.
-pub(super) fn index_request(me: NodeId, ticket: u64, level: ReadLevel) -> Relay {
-    let call = Call::ReadIndex { level };
-    let request = ClientRequest { id: ticket, timeout_ms: INDEX_TIMEOUT_MS, call };
-    Relay::Requests(vec![Forwarded { identity: format!("peer/{}", me.0), connection: 0, request }])
 }

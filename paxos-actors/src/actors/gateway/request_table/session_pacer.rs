@@ -27,7 +27,7 @@ const ACTIVE_TIME: Duration = Duration::from_millis(100);
 /// Sessions are counted for this many connections. The oldest one is dropped first.
 const CONNECTIONS_MAX: usize = 16_384;
 
-/// Holds the requests for sessions of paced connections.
+/// Delays the requests for sessions of paced connections.
 ///
 /// A turn releases all requests of one connection. They share their packets, and a client that
 /// starts with thousands of sessions needs only a few turns.

@@ -3,7 +3,7 @@
 use paxos_core::NodeId;
 use paxos_core::internal::Origin;
 
-/// The lower bits of a ticket count within a run of the node, and the bits above are the run.
+/// The lower bits of a ticket count within a run of the node, and the bits above count the runs.
 /// They wrap around in later lives. The runs of two successive lives stay over 6 million apart.
 const RUN_SHIFT: u32 = 40;
 
