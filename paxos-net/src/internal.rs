@@ -68,6 +68,6 @@ pub use crate::wire::protocol::client::{
 pub use crate::wire::protocol::peer::{Forwarded, Hello, HelloAnswer, PeerRefusal, Relay};
 pub use crate::wire::protocol::reports::{ChangeRecord, LinkReport, MembersReport};
 pub use crate::wire::protocol::status::{
-    CommandRate, HeartbeatPage, NetworkDetails, ReceivedHeartbeat, Versions,
+    CommandRate, HeartbeatPage, NetworkDetails, NodeFacts, ReceivedHeartbeat, Versions,
 };
 pub use crate::wire::protocol::unavailable::Unavailable;

@@ -12,15 +12,13 @@ use std::time::Duration;
 use actix::Recipient;
 use parking_lot::Mutex;
 use paxos_core::internal::{
-    ClusterEntry, CommandPlace, ElectionMessage, Heartbeat, Life, LostData, MEMBERS_MAX,
-    MembershipStatus, PeerRun, RunAncestry, SettingRefusal, SnapshotMessage, Synced, UpkeepInput,
-    UpkeepMessage,
+    ClusterEntry, CommandPlace, ElectionMessage, Heartbeat, Life, LostData, MembershipStatus,
+    PeerRun, RunAncestry, SettingRefusal, SnapshotMessage, Synced, UpkeepInput, UpkeepMessage,
 };
-use paxos_core::{FrameworkVersion, LocalMessage, Message, NodeId, Time};
-use paxos_net::NodeStatus;
+use paxos_core::{FrameworkVersion, LocalMessage, Message, NodeId, Slot, Status, Time};
 use paxos_net::internal::{
-    Call, Caller, ClientRequest, ClientResponse, FailurePage, Hello, NetworkDetails, PeerRefusal,
-    Relay, Response, Service, is_admin,
+    Call, Caller, ClientRequest, ClientResponse, FailurePage, Hello, PeerRefusal, Relay, Response,
+    Service, is_admin,
 };
 use paxos_net::protocol::Refused;
 use tokio::sync::oneshot;
@@ -30,11 +28,11 @@ use super::backup_calls;
 use super::heartbeat_log::HeartbeatLog;
 use crate::runtime::admission::LogCapacity;
 use crate::runtime::failure::Failure;
-use crate::runtime::health;
 use crate::runtime::messages::{DropInput, GatewayInput, LogInput, SurveyMessage};
 use crate::runtime::peers::Peers;
 use crate::runtime::rejoins;
 use crate::runtime::router::SharedRouter;
+use crate::runtime::status;
 use crate::runtime::upkeep::ForUpkeep;
 
 /// The name of this module in the log and in `RUST_LOG`.
@@ -54,11 +52,6 @@ pub struct Ingress {
     /// The newest run of each peer, and its last record in the log.
     runs: Mutex<BTreeMap<NodeId, (PeerRun, Written)>>,
     arrivals: Mutex<PeerArrivals>,
-    /// The settings that the node reports.
-    settings: NetworkDetails,
-    /// The version of the service that the node would offer without `hold_upgrade`.
-    held_version: Option<u32>,
-    started: Time,
 }
 
 /// What the ingress remembers of the messages and hellos of its peers.
@@ -66,8 +59,6 @@ pub struct Ingress {
 struct PeerArrivals {
     heartbeats: HeartbeatLog,
     votes: VoteLimit,
-    /// Why this node has refused peers that have sent no heartbeat since. At most [`MEMBERS_MAX`].
-    refusals: BTreeMap<NodeId, String>,
 }
 
 struct Written {
@@ -90,7 +81,6 @@ impl Ingress {
         survey: Recipient<SurveyMessage>,
         ancestry: RunAncestry,
         runs: BTreeMap<NodeId, PeerRun>,
-        settings: NetworkDetails,
     ) -> Self {
         let now = router.clock.now();
         let runs = runs.into_iter().map(|(node, run)| (node, written(run, now))).collect();
@@ -101,20 +91,7 @@ impl Ingress {
             ancestry,
             runs: Mutex::new(runs),
             arrivals: Mutex::default(),
-            settings,
-            held_version: None,
-            started: now,
         }
-    }
-
-    pub(crate) fn with_held_version(self, held_version: Option<u32>) -> Self {
-        Ingress { held_version, ..self }
-    }
-
-    /// Whether the settings of this node keep the service from rising.
-    fn holds_service(&self, peers: &Peers) -> bool {
-        let running = || peers.known().configurations.newest().1.service_version;
-        self.held_version.is_some_and(|held| running() < held)
     }
 
     /// Compares a peer's run with the newest known one. Returns the run if it or its address is
@@ -193,7 +170,11 @@ impl Ingress {
         let response = match call {
             Call::ReadLog(request) => return backup_calls::read_log(router, request, answer),
             Call::ReadFailure { place, offset } => return self.read_failure(place, offset, answer),
-            Call::Details => Response::Details(Box::new(self.details(caller, peers))),
+            Call::Details => {
+                // This response does not carry the fields that the roles and the gateway know.
+                let status = status::of_node(router, &caller.identity, Status::default(), Slot(0));
+                Response::Details(Box::new(status))
+            }
             Call::ChangeLease(change) => self.change_setting(caller, &ClusterEntry::Lease(change)),
             Call::ChangeKeyLimits(change) => {
                 self.change_setting(caller, &ClusterEntry::KeyLimits(change))
@@ -250,35 +231,6 @@ impl Ingress {
         });
     }
 
-    fn details(&self, caller: &Caller, peers: &Peers) -> NodeStatus {
-        let status = self.router.upkeep.status().clone();
-        let mut network = self.settings.clone();
-        network.links = status.links;
-        if let Some(replica) = status.replica {
-            network.lease = Some(status.lease);
-            network.has_fixed_lease = replica.lease.is_fixed;
-            network.lease_next = replica.next;
-        }
-        let mut details = health::details(&self.router, peers.service_version());
-        details.versions.data_format = status.stored.data_format();
-        details.versions.cluster_framework = status.required;
-        details.formation = self.router.gauges.formation();
-        details.holds_upgrade = status.holds_upgrade || self.holds_service(peers);
-        details.refused_by = peers.links.refusals();
-        details.refuses = self.arrivals.lock().refusals.clone();
-        details.life = Life::of(self.router.incarnation);
-        details.lives = peers.lives();
-        details.pace = self.router.slot_time() + network.election.heartbeat_interval;
-        details.network = network;
-        details.commands = self.router.gauges.command_rate();
-        details.keys = status.keys.map(Box::new);
-        let now = self.router.clock.now();
-        details.uptime = now.since(self.started);
-        details.since_hold = self.router.upkeep.held_at().map(|held_at| now.since(held_at));
-        health::restrict_to(&caller.identity, &mut details);
-        details
-    }
-
     fn life_of(&self, node: NodeId, peers: &Peers) -> Response {
         let known = peers.known();
         match rejoins::obstacle(&self.router, &known, node) {
@@ -287,15 +239,6 @@ impl Ingress {
                 from: known.configurations.newest().0,
                 life: known.configurations.newest_life(node),
             },
-        }
-    }
-
-    /// A refused peer may exit, so only this node can tell an operator the reason.
-    fn note_refusal(&self, node: NodeId, refusal: &PeerRefusal) {
-        let refusals = &mut self.arrivals.lock().refusals;
-        refusals.insert(node, refusal.to_string());
-        if refusals.len() > MEMBERS_MAX {
-            refusals.pop_first();
         }
     }
 
@@ -384,7 +327,7 @@ impl Service for Ingress {
             }
             Some(_) => Err(PeerRefusal::IdentityTaken { node, incarnation: known.incarnation }),
         };
-        checked.inspect_err(|refusal| self.note_refusal(node, refusal))
+        checked.inspect_err(|refusal| self.router.gauges.add_refusal(node, refusal))
     }
 
     fn check_peer(
@@ -399,7 +342,7 @@ impl Service for Ingress {
         match member.and_then(|()| self.check_run(&hello, from)) {
             Err(refusal) => {
                 tracing::warn!(target: LOG_TARGET, %refusal, "a peer was refused");
-                self.note_refusal(hello.node, &refusal);
+                self.router.gauges.add_refusal(hello.node, &refusal);
                 // Sending fails if the connection has been closed.
                 answer.send(Err(refusal)).ok();
             }
@@ -430,7 +373,7 @@ impl Service for Ingress {
                 }
                 self.note_lag(from, heartbeat);
                 self.router.chosen_log.on_heartbeat(from, heartbeat.next);
-                self.arrivals.lock().refusals.remove(&from);
+                self.router.gauges.forget_refusal(from);
                 let link = || self.router.upkeep.status().links.link(from);
                 self.arrivals.lock().heartbeats.add(self.router.clock.now(), from, heartbeat, link);
             }

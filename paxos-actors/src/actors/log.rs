@@ -541,6 +541,7 @@ pub(crate) mod tests {
             snapshots: Default::default(),
             exports: ExportStatus::channel().1,
             silent_until: Time(0),
+            setup: Default::default(),
         })
     }
 

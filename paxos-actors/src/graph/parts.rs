@@ -11,6 +11,7 @@ use super::recovery::Run;
 use crate::config::gateway_options::GatewayOptions;
 use crate::config::settings::TimerMode;
 use crate::runtime::admission::QueueLimits;
+use crate::runtime::router::NodeSetup;
 
 pub(super) fn acceptor(config: &GraphConfig, run: &Run, now: Time) -> Acceptor {
     roles(config, run).acceptor(AcceptorOptions::default(), &run.recovered, run.lease, now)
@@ -73,8 +74,17 @@ pub(super) fn gateway_options(config: &GraphConfig) -> GatewayOptions {
     GatewayOptions { leader_timeout, ..config.cluster.gateway.clone() }
 }
 
+pub(super) fn setup(config: &GraphConfig, started: Time) -> NodeSetup {
+    NodeSetup {
+        address: config.address.clone(),
+        network: network_details(config),
+        held_version: config.settings.hold_upgrade.then_some(config.service.version),
+        started,
+    }
+}
+
 /// What the node reports about its settings.
-pub(super) fn network_details(config: &GraphConfig) -> NetworkDetails {
+fn network_details(config: &GraphConfig) -> NetworkDetails {
     let GraphConfig { cluster, settings, .. } = config;
     let mut details = NetworkDetails::default();
     details.election = cluster.election.clone();

@@ -110,11 +110,8 @@ impl Graph {
         let mut runs = log.ancestry().runs.clone();
         let peers = run.recovered.peers.clone();
         runs.push(run.incarnation, nonce, run.recovered.synced());
-        let settings = parts::network_details(config);
         let survey = mailboxes.gateway.address().recipient();
-        let ingress =
-            Ingress::new(router.clone(), leader.clone(), survey, runs.clone(), peers, settings)
-                .with_held_version(config.settings.hold_upgrade.then_some(config.service.version));
+        let ingress = Ingress::new(router.clone(), leader.clone(), survey, runs.clone(), peers);
         let listener =
             Listener::open(config, &run, nonce, credentials, &network, ingress, &router)?;
         log.store_runs(runs).map_err(OpenError::from)?;
@@ -184,7 +181,7 @@ impl Graph {
         let gateway = GatewayActor::new(
             parts::gateway_options(config),
             rules,
-            (config.address.clone(), run.genesis.clone()),
+            run.genesis.clone(),
             run.next,
             config.cluster.election.heartbeat_interval,
             leader.clone(),
@@ -303,6 +300,7 @@ impl Mailboxes {
         let router = Router {
             me: config.me,
             incarnation: run.incarnation,
+            setup: parts::setup(config, clock.now()),
             clock,
             observer,
             actors,

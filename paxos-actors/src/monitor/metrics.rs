@@ -12,6 +12,7 @@ use tokio::time::Instant;
 use super::metric_help::options_of;
 use super::metric_page::MetricPage;
 use crate::log::DiskSpace;
+use crate::runtime::backups;
 use crate::runtime::gauges::Histograms;
 use crate::runtime::router::SharedRouter;
 use crate::runtime::stuck_call::StuckCall;
@@ -60,8 +61,8 @@ impl Metrics {
         }
         self.describe_cluster(&mut page, report);
         self.describe_log(&mut page, report);
-        self.describe_keys(&mut page);
-        self.describe_backups(&mut page);
+        describe_keys(&mut page, report);
+        describe_backups(&mut page, report);
         self.describe_network(&mut page, report);
         page.add(self.commits.collect());
         page.add(self.writes.collect());
@@ -88,8 +89,7 @@ impl Metrics {
         page.gauge("paxos_active_alarms", status.alarms as f64);
         let expiry = report.certificate.expires_s;
         page.gauge("paxos_certificate_expiry_timestamp_seconds", expiry as f64);
-        let validities = self.router.peers.get().map(|peers| peers.links.validities());
-        if let Some(from) = validities.into_iter().flatten().map(Validity::warns_from_s).min() {
+        if let Some(from) = report.validities.iter().copied().map(Validity::warns_from_s).min() {
             page.gauge("paxos_certificate_warning_timestamp_seconds", from as f64);
         }
     }
@@ -121,24 +121,6 @@ impl Metrics {
         page.gauge("paxos_waiting_requests", gauges.waiting_requests() as f64);
         page.gauge("paxos_sessions", gauges.sessions() as f64);
         page.gauge("paxos_log_has_space", f64::from(backpressure.log_space() == DiskSpace::Enough));
-    }
-
-    fn describe_backups(&self, page: &mut MetricPage) {
-        let backups = self.router.backups.measured(self.router.clock.now());
-        page.gauge("paxos_backups", backups.len() as f64);
-        let lag = backups.iter().map(|(lag, _)| *lag).max();
-        page.gauge("paxos_backup_lag_seconds", lag.unwrap_or_default().as_secs_f64());
-        let gaps = backups.iter().map(|(_, report)| report.gaps).max();
-        page.gauge("paxos_backup_gaps", gaps.unwrap_or_default() as f64);
-        let failed = backups.iter().map(|(_, report)| report.failed_bases).max();
-        page.gauge("paxos_backup_failed_bases", failed.unwrap_or_default() as f64);
-    }
-
-    fn describe_keys(&self, page: &mut MetricPage) {
-        let usage = self.router.upkeep.status().keys.clone().unwrap_or_default();
-        page.gauge("paxos_idempotency_keys", usage.keys as f64);
-        page.gauge("paxos_idempotency_key_bytes", usage.bytes as f64);
-        page.gauge("paxos_idempotency_key_share_ratio", usage.percent_of_share() as f64 / 100.0);
     }
 
     /// The links to other nodes, and everything that was refused or dropped.
@@ -173,6 +155,24 @@ fn describe_findings(page: &mut MetricPage, findings: &[HealthFinding]) {
         let is_found = findings.iter().any(|finding| finding.symptom == *symptom);
         page.labelled_gauge("paxos_finding", "symptom", &symptom.to_string(), f64::from(is_found));
     }
+}
+
+fn describe_backups(page: &mut MetricPage, status: &NodeStatus) {
+    let backups = backups::measured(&status.backups);
+    page.gauge("paxos_backups", backups.len() as f64);
+    let lag = backups.iter().map(|(lag, _)| *lag).max();
+    page.gauge("paxos_backup_lag_seconds", lag.unwrap_or_default().as_secs_f64());
+    let gaps = backups.iter().map(|(_, report)| report.gaps).max();
+    page.gauge("paxos_backup_gaps", gaps.unwrap_or_default() as f64);
+    let failed = backups.iter().map(|(_, report)| report.failed_bases).max();
+    page.gauge("paxos_backup_failed_bases", failed.unwrap_or_default() as f64);
+}
+
+fn describe_keys(page: &mut MetricPage, status: &NodeStatus) {
+    let usage = status.keys.clone().unwrap_or_default();
+    page.gauge("paxos_idempotency_keys", usage.keys as f64);
+    page.gauge("paxos_idempotency_key_bytes", usage.bytes as f64);
+    page.gauge("paxos_idempotency_key_share_ratio", usage.percent_of_share() as f64 / 100.0);
 }
 
 /// The count is replicated, so it outlives the restarts that precede each drop.

@@ -15,8 +15,8 @@ use tokio::time::timeout;
 
 #[cfg(feature = "metrics")]
 use self::metrics::Metrics;
-use crate::runtime::health;
 use crate::runtime::router::SharedRouter;
+use crate::runtime::status;
 
 /// Time limit for the answer of the node to a health check.
 pub(crate) const HEALTH_TIMEOUT: Duration = Duration::from_secs(2);
@@ -70,8 +70,7 @@ impl NodeMonitor {
         let Ok(Ok(report)) = timeout(HEALTH_TIMEOUT, self.client.status(me)).await else {
             return Err(HealthFinding::new(Symptom::Down, Some(me), "the node does not answer"));
         };
-        let mut details = health::details(&self.router, report.service_version);
-        health::restrict_to(identity, &mut details);
-        Ok(details.with_frozen_part(report))
+        // That answer is restricted to what the client of this monitor may know.
+        Ok(status::of_node(&self.router, identity, report.status, report.next))
     }
 }

@@ -74,19 +74,21 @@ impl KnownBackups {
         reports.iter().map(|(backup, report)| (*backup, condition_at(now, *report))).collect()
     }
 
-    /// The present lag and the last report of each backup in the metrics.
-    pub(crate) fn measured(&self, now: Time) -> Vec<(Duration, BackupProgress)> {
-        let measure = |condition: BackupCondition| {
-            let progress = condition.progress?;
-            let silence = if condition.is_silent() { condition.silence } else { Duration::ZERO };
-            (silence < MEASURED_FOR).then(|| (lag_after(&progress, silence), progress))
-        };
-        self.conditions(now).into_values().filter_map(measure).collect()
-    }
-
     fn store(&self, reports: &Reports) {
         self.log.do_send(StoreBackups(reports.keys().copied().collect()));
     }
+}
+
+/// The present lag and the last report of each backup in the metrics.
+pub(crate) fn measured(
+    conditions: &BTreeMap<u64, BackupCondition>,
+) -> Vec<(Duration, BackupProgress)> {
+    let measure = |condition: &BackupCondition| {
+        let progress = condition.progress?;
+        let silence = if condition.is_silent() { condition.silence } else { Duration::ZERO };
+        (silence < MEASURED_FOR).then(|| (lag_after(&progress, silence), progress))
+    };
+    conditions.values().filter_map(measure).collect()
 }
 
 fn condition_at(now: Time, (at, mut condition): (Time, BackupCondition)) -> BackupCondition {
@@ -115,19 +117,19 @@ mod tests {
         progress.lag = Some(seconds(1));
         progress.failed_bases = 3;
         backups.on_report(at(0), Duration::ZERO, progress);
-        assert_eq!(backups.measured(at(5)), [(seconds(1), progress)]);
-        assert_eq!(backups.measured(at(50)), [(seconds(51), progress)]);
+        assert_eq!(measured(&backups.conditions(at(5))), [(seconds(1), progress)]);
+        assert_eq!(measured(&backups.conditions(at(50))), [(seconds(51), progress)]);
         backups.on_report(at(60), Duration::ZERO, BackupProgress::default());
         progress.lag = Some(seconds(61));
         progress.failed_bases = 0;
-        assert_eq!(backups.measured(at(60)), [(seconds(61), progress)]);
-        assert_eq!(backups.measured(at(4000)), []);
+        assert_eq!(measured(&backups.conditions(at(60))), [(seconds(61), progress)]);
+        assert_eq!(measured(&backups.conditions(at(4000))), []);
         assert!(backups.conditions(at(4000))[&0].is_silent());
         for backup in 0..20 {
             progress.backup = backup;
             backups.on_report(at(4000), Duration::ZERO, progress);
         }
-        assert_eq!(backups.measured(at(4000)).len(), BACKUPS_MAX);
+        assert_eq!(measured(&backups.conditions(at(4000))).len(), BACKUPS_MAX);
     }
 
     #[actix_rt::test]

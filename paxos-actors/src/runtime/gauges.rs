@@ -6,10 +6,10 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use paxos_core::internal::{ElectionPhase, Manifest};
-use paxos_core::{Ballot, LeaderChange, Slot, Time};
+use paxos_core::internal::{ElectionPhase, MEMBERS_MAX, Manifest};
+use paxos_core::{Ballot, LeaderChange, NodeId, Slot, Time};
 use paxos_net::HealthFinding;
-use paxos_net::internal::{CommandRate, PeerDetails};
+use paxos_net::internal::{CommandRate, PeerDetails, PeerRefusal};
 use tokio::time::Instant;
 
 use crate::runtime::catch_up::CatchUpMeter;
@@ -91,6 +91,8 @@ struct IngressFigures {
     meter: CatchUpMeter,
     /// [`Gauges::ended_steps`] when the meter was last written.
     ended_steps: u64,
+    /// Why this node has refused peers that have sent no heartbeat since. At most [`MEMBERS_MAX`].
+    refusals: BTreeMap<NodeId, String>,
 }
 
 #[derive(Default)]
@@ -292,6 +294,23 @@ impl Gauges {
 
     pub(crate) fn on_chunk(&self, now: Time, snapshot: &Manifest, offset: u64) {
         self.update_meter(|meter| meter.on_chunk(now, snapshot, offset));
+    }
+
+    /// A refused peer may exit, so only this node can tell an operator the reason.
+    pub(crate) fn add_refusal(&self, peer: NodeId, refusal: &PeerRefusal) {
+        let refusals = &mut self.ingress.lock().refusals;
+        refusals.insert(peer, refusal.to_string());
+        if refusals.len() > MEMBERS_MAX {
+            refusals.pop_first();
+        }
+    }
+
+    pub(crate) fn forget_refusal(&self, peer: NodeId) {
+        self.ingress.lock().refusals.remove(&peer);
+    }
+
+    pub(crate) fn refusals(&self) -> BTreeMap<NodeId, String> {
+        self.ingress.lock().refusals.clone()
     }
 
     pub(crate) fn lag(&self) -> Lag {

@@ -1,15 +1,13 @@
-//! What a node knows about its own health, beyond its status report.
+//! The findings that only a node itself can make.
 
 use std::time::Duration;
 
-use paxos_core::internal::{CommandPlace, DateError, Life, SlotWait};
-use paxos_net::internal::{DroppedCommand, Versions, is_admin};
-use paxos_net::{HealthFinding, NodeStatus, Symptom};
+use paxos_core::internal::{DateError, Life, SlotWait};
+use paxos_net::{HealthFinding, Symptom};
 
 use crate::log::DiskSpace;
 use crate::runtime::lag::Lag;
 use crate::runtime::router::Router;
-use crate::runtime::stuck_call::SERVICE_REASON;
 
 /// A disk has stalled if one operation takes this long.
 const STALLED_AFTER: Duration = Duration::from_secs(2);
@@ -26,21 +24,9 @@ const SYNC_HUNG_AFTER: Duration = Duration::from_secs(30);
 /// A call that still advances is reported after this time.
 const LONG_CALL_AFTER: Duration = Duration::from_secs(2);
 
-/// The details with the fields that [`HealthFinding::of_node`] reads.
-pub(crate) fn details(router: &Router, service_version: u32) -> NodeStatus {
-    let versions = Versions::of_this_program(service_version);
-    let mut details = NodeStatus { versions, ..NodeStatus::default() };
-    details.alarms = router.alarms();
-    details.elects_after = router.elects_after();
-    details.backups = router.backups.conditions(router.clock.now());
-    details.validities =
-        router.peers.get().map(|peers| peers.links.validities()).unwrap_or_default();
+/// The findings that no other field of the status shows.
+pub(super) fn findings(router: &Router) -> Vec<HealthFinding> {
     let drops = router.upkeep.status().drops().clone();
-    details.drops.count = drops.count;
-    details.drops.recent = drops.recent.iter().map(DroppedCommand::from).collect();
-    if let Some(SlotWait { slot, blamed: Some(index), .. }) = drops.wait {
-        details.held_command = Some(CommandPlace { slot, index });
-    }
     let fork = router.forks.own_alarm().map(|alarm| (Symptom::Forked, alarm));
     let found = [
         fork,
@@ -52,39 +38,17 @@ pub(crate) fn details(router: &Router, service_version: u32) -> NodeStatus {
         wrong_date(router),
     ];
     let finding = |(symptom, text)| HealthFinding::new(symptom, Some(router.me), text);
-    details.findings = found.into_iter().flatten().map(finding).collect();
+    let mut findings: Vec<_> = found.into_iter().flatten().map(finding).collect();
     match &drops.wait {
         // The wait is the cause of any lag.
-        Some(wait) => details.findings.push(finding((Symptom::AwaitsVerdict, describe_wait(wait)))),
+        Some(wait) => findings.push(finding((Symptom::AwaitsVerdict, describe_wait(wait)))),
         None if drops.failed_hook.is_some() => {}
-        None => details.findings.extend(lag(router)),
+        None => findings.extend(lag(router)),
     }
-    details.findings.extend(router.upkeep.stuck_call().map(|call| call.finding(router.me)));
-    details.findings.extend(router.snapshots.finding().map(finding));
-    details.findings.extend(router.gauges.hook_findings());
-    details
-}
-
-/// Removes the names and the data of other callers, unless this identity is an admin.
-pub(crate) fn restrict_to(identity: &str, details: &mut NodeStatus) {
-    if is_admin(identity) {
-        return;
-    }
-    let largest = details.keys.as_mut().and_then(|keys| keys.largest.as_mut());
-    let of_drops = details.drops.recent.iter_mut().map(|command| &mut command.identity);
-    for name in of_drops.chain(largest.map(|(name, _)| name)) {
-        if name != identity
-            && let Some((role, _)) = name.split_once('/')
-        {
-            *name = format!("{role}/*");
-        }
-    }
-    let of_findings = details.findings.iter_mut().map(|finding| &mut finding.text);
-    for text in details.alarms.iter_mut().chain(of_findings) {
-        if let Some((general, _)) = text.split_once(SERVICE_REASON) {
-            *text = format!("{general}{SERVICE_REASON}only admins and the log of the node get it");
-        }
-    }
+    findings.extend(router.upkeep.stuck_call().map(|call| call.finding(router.me)));
+    findings.extend(router.snapshots.finding().map(finding));
+    findings.extend(router.gauges.hook_findings());
+    findings
 }
 
 fn stall(router: &Router) -> Option<(Symptom, String)> {

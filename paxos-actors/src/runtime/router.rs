@@ -15,6 +15,7 @@ use paxos_core::{
     Configurations, Envelope, Input, LearnerMessage, LocalMessage, Membership, Message, NodeId,
     RoleKind, Slot, Time, receivers,
 };
+use paxos_net::internal::NetworkDetails;
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::sync::watch;
 
@@ -67,6 +68,19 @@ pub struct Router {
     pub(crate) backups: KnownBackups,
     /// See [`Acceptor::silent_until`](paxos_core::Acceptor::silent_until).
     pub(crate) silent_until: Time,
+    pub(crate) setup: NodeSetup,
+}
+
+/// The parts of the status that stay the same during a run.
+#[derive(Default)]
+pub(crate) struct NodeSetup {
+    /// Where clients reach the node.
+    pub(crate) address: String,
+    /// Its settings, without measurements.
+    pub(crate) network: NetworkDetails,
+    /// The version of the service that the node would offer without `hold_upgrade`.
+    pub(crate) held_version: Option<u32>,
+    pub(crate) started: Time,
 }
 
 /// The mailboxes of a node. A recipient takes one type of message, so some actors have several.

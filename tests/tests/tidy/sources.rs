@@ -138,7 +138,7 @@ fn code_that_runs_in_virtual_time_depends_on_no_real_clock_or_randomness() {
         "transport/congestion.rs",
         "transport/round_trips.rs",
         // Certificates are new in each run. They and the date in a status have fixed lengths.
-        "actors/gateway/mod.rs",
+        "runtime/status.rs",
         "client/cluster_status.rs",
         "client/health/node.rs",
         "pki/authority.rs",
@@ -210,7 +210,7 @@ fn the_architecture_page_lists_the_state_in_the_router() {
     let listed = page.split("\n## ").find(|section| section.starts_with("Shared state")).unwrap();
     let router = read("paxos-actors/src/runtime/router.rs");
     let fields = router.split("pub struct Router {").nth(1).unwrap().split('}').next().unwrap();
-    let constant = ["NodeId", "u64", "Observer", "ActorAddresses", "Time"];
+    let constant = ["NodeId", "u64", "Observer", "ActorAddresses", "Time", "NodeSetup"];
     for (_, field_type) in fields.lines().filter_map(|line| code(line).split_once(": ")) {
         let name = field_type.trim_end_matches([',', '>']).rsplit('<').next().unwrap();
         assert!(constant.contains(&name) || listed.contains(&format!("`{name}`")), "{name}");

@@ -35,7 +35,7 @@ impl ClusterVersions {
     }
 
     pub(crate) fn holds_upgrade(&self, node: NodeId) -> bool {
-        self.0.get(&node).is_some_and(|details| details.holds_upgrade)
+        self.0.get(&node).is_some_and(|details| details.facts.holds_upgrade)
     }
 
     /// The alarms of a node about its replica.
@@ -61,7 +61,7 @@ impl ClusterVersions {
     pub(crate) fn lines(&self) -> Vec<String> {
         let mut groups = BTreeMap::<String, Vec<NodeId>>::new();
         for (node, details) in &self.0 {
-            let hold = if details.holds_upgrade { ", holds the upgrade" } else { "" };
+            let hold = if details.facts.holds_upgrade { ", holds the upgrade" } else { "" };
             let versions = format!("{}{hold}", details.versions);
             groups.entry(versions).or_default().push(*node);
         }

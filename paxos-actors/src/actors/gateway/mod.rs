@@ -17,7 +17,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::future::ready;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use actix::{
     Actor, ActorContext, ActorFutureExt, AsyncContext, Context, Handler, ResponseActFuture,
@@ -25,7 +25,6 @@ use actix::{
 };
 use paxos_core::internal::{ElectionPhase, is_forming};
 use paxos_core::{Ballot, Effect, LeaderChange, Membership, NodeId, RoleKind, Slot, Status, Time};
-use paxos_net::NodeStatus;
 use paxos_net::internal::{
     Call, Caller, ChangeRecord, ClientResponse, MembersReport, Relay, Response, Unavailable,
 };
@@ -51,6 +50,7 @@ use crate::runtime::messages::{
 };
 use crate::runtime::peers::Peers;
 use crate::runtime::router::{Router, SharedRouter};
+use crate::runtime::status::{self, clock_ms};
 
 /// The name of this module in the log and in `RUST_LOG`.
 const LOG_TARGET: &str = "paxos_actors::gateway";
@@ -72,7 +72,6 @@ pub struct GatewayActor {
     turns: TurnCounter,
     schedule: Schedule,
     router: SharedRouter,
-    address: String,
     genesis: Membership,
     next: Slot,
     /// The id of the current leader, readable without asking an actor; 0 if none is known.
@@ -89,12 +88,12 @@ pub struct GatewayActor {
 }
 
 impl GatewayActor {
-    /// The gateway of a node that clients reach at `address`, in a cluster that started with the
-    /// membership `genesis`. The guard waits for heartbeats that come at `heartbeat_interval`.
+    /// The gateway of a node in a cluster that started with the membership `genesis`. The guard
+    /// waits for heartbeats that come at `heartbeat_interval`.
     pub(crate) fn new(
         options: GatewayOptions,
         rules: ServiceRules,
-        (address, genesis): (String, Membership),
+        genesis: Membership,
         next: Slot,
         heartbeat_interval: Duration,
         leader: Arc<AtomicU64>,
@@ -112,7 +111,6 @@ impl GatewayActor {
             turns: TurnCounter::default(),
             schedule: Schedule::default(),
             router,
-            address,
             genesis,
             next,
             leader,
@@ -297,41 +295,12 @@ impl GatewayActor {
     /// Asks every role of this node for its status, then answers.
     fn report(&self, caller: Arc<Caller>, id: u64, context: &mut Context<Self>) {
         let router = self.router.clone();
-        let address = self.address.clone();
         let next = self.next;
         let leader = self.request_table.leader();
         context.spawn(
             async move {
-                let mut status = describe(&router, None).await;
-                let mut creating_snapshot = router.snapshots.is_creating();
-                // A client that has asked for a snapshot waits for its file, not for a commit.
-                let exports = *router.exports.borrow();
-                if exports.is_pending() || exports.failed_at.is_some() {
-                    status.snapshot_end = exports.end;
-                    creating_snapshot = exports.is_pending();
-                }
-                let peers = router.peers.get();
-                let known = peers.map(Peers::known);
-                let membership = known.as_ref().map(|known| &known.configurations.newest().1);
-                let member = membership.and_then(|membership| membership.members.get(&router.me));
-                let report = NodeStatus {
-                    node: router.me,
-                    address,
-                    role: member.map(|member| member.role),
-                    hosts: router.actors.roles.keys().copied().collect(),
-                    status,
-                    next,
-                    links: peers.map(|peers| peers.links.report()).unwrap_or_default(),
-                    certificate: peers
-                        .and_then(|peers| peers.links.certificate())
-                        .unwrap_or_default(),
-                    service_version: peers.map_or(0, Peers::service_version),
-                    clock_ms: clock_ms(),
-                    write_us: router.gauges.write_time().as_micros() as u64,
-                    creating_snapshot,
-                    http: router.gauges.http_url(),
-                    ..NodeStatus::default()
-                };
+                let roles = describe(&router, None).await;
+                let report = status::of_node(&router, &caller.identity, roles, next);
                 let response = Response::Status(Box::new(report));
                 caller.replies.send(vec![ClientResponse { id, leader, response }]);
             }
@@ -365,11 +334,6 @@ impl GatewayActor {
             actor.reached = status.reached;
         }))
     }
-}
-
-/// The time in milliseconds since 1970; 0 if the clock is set to an earlier time.
-fn clock_ms() -> u64 {
-    SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_millis() as u64
 }
 
 fn remember(changes: &mut VecDeque<ChangeRecord>, change: ChangeRecord) {

@@ -155,7 +155,7 @@ async fn a_node_that_holds_the_upgrade_can_go_back_to_the_old_service() {
         tokio::time::sleep(std::time::Duration::from_millis(10)).await;
     }
     let admin = cluster.admin.clone();
-    let holds = async || admin.statuses().await[&NodeId(1)].as_ref().unwrap().holds_upgrade;
+    let holds = async || admin.statuses().await[&NodeId(1)].as_ref().unwrap().facts.holds_upgrade;
     assert!(holds().await, "an operator must see the hold before the last restart");
     cluster.restart::<Old>(1).await;
     assert_eq!(cluster.query::<Old>(1, ()).await, 50);

@@ -98,8 +98,9 @@ pub struct NodeStatus {
     pub http: Option<String>,
     /// Its versions.
     pub versions: Versions,
-    /// Whether its settings keep the cluster from switching to the version of its program.
-    pub holds_upgrade: bool,
+    /// The fields that the status of the cluster shows unchanged.
+    #[serde(flatten)]
+    pub facts: NodeFacts,
     /// The peers that refused its last attempt to connect, with their reasons.
     pub refused_by: BTreeMap<NodeId, String>,
     /// The alarms about its replica, as text.
@@ -156,6 +157,15 @@ pub struct NodeStatus {
     /// `None` if it has started from a cluster file.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub formation: Option<PeerDetails>,
+}
+
+/// The fields of a [`NodeStatus`] that `status -o json` and `GET /v1/status` show for each node as
+/// they are. A node that does not answer gets the defaults.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct NodeFacts {
+    /// Whether its settings keep the cluster from switching to the version of its program.
+    pub holds_upgrade: bool,
 }
 
 /// How many commands a node applies, and how long they take.

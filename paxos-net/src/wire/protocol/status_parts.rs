@@ -33,8 +33,7 @@ struct FrozenPart {
 impl NodeStatus {
     /// Joins the responses to `Call::Details` and to `Call::Status`.
     #[must_use]
-    #[doc(hidden)]
-    pub fn with_frozen_part(self, other: NodeStatus) -> Self {
+    pub(crate) fn with_frozen_part(self, other: NodeStatus) -> Self {
         FrozenPart::of(other).add_to(self)
     }
 }
