@@ -16,7 +16,6 @@ pub use crate::client::health::has_small_mtu;
 pub use crate::client::health::survival::{StopRisk, shortfall_of_running};
 pub use crate::client::local::LocalNode;
 pub use crate::client::observer::ClusterObserver;
-pub use crate::client::overview::Overview;
 pub use crate::client::pace::measured_timeout;
 pub use crate::client::rejoin::RejoinPlan;
 pub use crate::client::typed::execute_keyed;

@@ -7,8 +7,8 @@ use actix_web::web::Data;
 use futures_util::StreamExt;
 use futures_util::stream::unfold;
 use paxos_net::Client;
-use paxos_net::internal::{ClusterObserver, Overview, is_admin};
-use serde::{Deserialize, Serialize};
+use paxos_net::internal::{ClusterObserver, ClusterStatus, is_admin};
+use serde::Deserialize;
 use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, interval};
 use utoipa::IntoParams;
@@ -16,7 +16,6 @@ use utoipa::IntoParams;
 use super::events::IfCutOff;
 use super::login::NoUser;
 use super::state::LiveStatus;
-use super::status_schema::StatusSchema;
 use super::{Arguments, HttpCaller, HttpError, ServerEvent, ServerState, answer};
 
 /// The interval between two events of the stream.
@@ -32,21 +31,13 @@ pub(super) struct Follow {
     follow: bool,
 }
 
-#[derive(Serialize)]
-struct OverviewOfNode {
-    /// The node that answers. A proxy can pass the requests of one page to several nodes.
-    node: u64,
-    #[serde(flatten)]
-    overview: Overview,
-}
-
 /// The leader, the state of every node, and the latest leader changes.
 #[utoipa::path(
     get,
     path = "/v1/status",
     tag = "node",
     params(Follow),
-    responses((status = 200, body = StatusSchema))
+    responses((status = 200, body = ClusterStatus))
 )]
 pub(super) async fn status(
     _: NoUser,
@@ -54,8 +45,8 @@ pub(super) async fn status(
     query: Arguments<Follow>,
 ) -> Result<HttpResponse, HttpError> {
     if !query.follow {
-        let overview = observer(caller.server(), caller.client()).overview().await;
-        return Ok(answer(OverviewOfNode { node: caller.node().0, overview }));
+        let status = observer(caller.server(), caller.client()).observe().await;
+        return Ok(answer(ClusterStatus { node: Some(caller.node().0), ..status }));
     }
     let events = unfold(subscribe(&caller), async |mut latest| {
         latest.changed().await.ok()?;
@@ -98,9 +89,9 @@ async fn observe(server: Data<ServerState>, mut observer: ClusterObserver, for_a
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
-        let overview = observer.overview().await;
+        let status = ClusterStatus { node: Some(server.node.0), ..observer.observe().await };
         // A reader that reconnects needs only the next event, so the id has no meaning.
-        let event = ServerEvent::new(0, &OverviewOfNode { node: server.node.0, overview });
+        let event = ServerEvent::new(0, &status);
         let mut is_observed = live.is_observed.lock();
         if live.latest.receiver_count() == 0 {
             *is_observed = false;

@@ -65,7 +65,6 @@ mod server_event;
 mod service_schemas;
 mod socket_owner;
 mod state;
-mod status_schema;
 mod stream_quota;
 mod system;
 pub(crate) mod text_keys;

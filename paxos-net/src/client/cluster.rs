@@ -11,7 +11,6 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use super::calls::{ALL_NODES_TIMEOUT, Boxed, FailedCall, ask_over, no_answer_in_time};
 use super::error::ClientError;
-use super::health::{AnswersByNode, ClusterHealth, NodeAnswers, newest_members};
 use super::wire::Wire;
 use super::{Client, rejected, unexpected};
 use crate::wire::protocol::status::{HeartbeatPage, NodeStatus};
@@ -221,25 +220,6 @@ impl Client {
         self.status_of(node, self.deadline()).await
     }
 
-    /// The findings about the cluster, and the failures that it survives. This also asks members
-    /// that the cluster file lacks. Each node has at most 2 s to answer.
-    pub async fn health(&self) -> ClusterHealth {
-        let mut addresses = self.inner.nodes.addresses();
-        let mut answers = self.answers_of(addresses.keys().copied().collect()).await;
-        if let Some(MembersReport { from, membership, .. }) = newest_members(&answers) {
-            let members =
-                membership.members.iter().map(|(node, member)| (*node, member.address.clone()));
-            let mut members: BTreeMap<_, _> = members.collect();
-            if members.keys().any(|node| !addresses.contains_key(node)) {
-                self.inner.nodes.add_addresses(*from, &members);
-                members.retain(|node, _| !addresses.contains_key(node));
-                answers.extend(self.answers_of(members.keys().copied().collect()).await);
-                addresses.extend(members);
-            }
-        }
-        ClusterHealth::new(answers, &addresses)
-    }
-
     /// The leader changes that each node remembers. Each node has at most 2 s to answer.
     pub async fn changes(&self) -> BTreeMap<NodeId, Result<Vec<ChangeRecord>, ClientError>> {
         let changes = |response| match response {
@@ -309,20 +289,6 @@ impl Client {
         })
     }
 
-    fn answers_of(&self, nodes: Vec<NodeId>) -> Boxed<'_, AnswersByNode> {
-        let deadline = Instant::now() + self.timeout.min(ALL_NODES_TIMEOUT);
-        let mut calls = JoinSet::new();
-        for node in nodes {
-            let client = self.clone();
-            let answers = async move {
-                let wire = client.dial(node, deadline).await?;
-                answers_over(&wire, client.answer_deadline(&wire, deadline)).await
-            };
-            calls.spawn(async move { (node, answers.await) });
-        }
-        Box::pin(async move { calls.join_all().await.into_iter().collect() })
-    }
-
     fn status_of(
         &self,
         node: NodeId,
@@ -337,15 +303,7 @@ impl Client {
     }
 }
 
-pub(super) async fn answers_over(
-    wire: &Wire,
-    deadline: Instant,
-) -> Result<NodeAnswers, ClientError> {
-    let (status, members) = tokio::join!(status_over(wire, deadline), members_over(wire, deadline));
-    Ok(NodeAnswers { report: status?, members: members? })
-}
-
-async fn status_over(wire: &Wire, deadline: Instant) -> Result<NodeStatus, ClientError> {
+pub(super) async fn status_over(wire: &Wire, deadline: Instant) -> Result<NodeStatus, ClientError> {
     let (frozen, details) =
         tokio::join!(ask_over(wire, Call::Status, deadline), details_over(wire, deadline));
     let frozen = frozen_part(frozen?)?;

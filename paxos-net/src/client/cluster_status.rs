@@ -1,42 +1,62 @@
-//! The state of a cluster, combined from the reports of its nodes.
+//! The status of a cluster: the document that `status`, HTTP, the page and `dash` show.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
 
-use paxos_core::internal::ElectionPhase;
-use paxos_core::{Ballot, MemberRole, NodeId, RoleKind, Slot};
+use paxos_core::internal::{ElectionPhase, printable};
+use paxos_core::{Ballot, DetectorChoice, ElectionPolicy, MemberRole, NodeId, RoleKind, Slot};
 use serde::Serialize;
 
 use super::error::ClientError;
-use crate::wire::protocol::status::NodeStatus;
+use super::failover::Failover;
+use crate::wire::drops::DroppedCommands;
+use crate::wire::finding::HealthFinding;
+use crate::wire::protocol::status::{NetworkDetails, NodeFacts, NodeStatus, Versions};
 use crate::wire::protocol::{ChangeRecord, LinkReport, Unavailable};
+
+/// The number of records about leader changes that a status uses of each node, and shows of all.
+pub(super) const CHANGES_SHOWN: usize = 40;
 
 /// The status report of a node, or the reason why there is none.
 type Report = Result<NodeStatus, ClientError>;
 
-/// The state of the cluster.
+/// The leader, the state of every node, and what is wrong.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct ClusterStatus {
+    /// The node that answers over HTTP. A proxy can pass the requests of one page to several nodes.
+    #[cfg_attr(feature = "openapi", schema(value_type = u64))]
+    pub node: Option<u64>,
     /// The leader: the node with the highest ballot in any report, if this node answered itself.
     pub leader: Option<u64>,
     /// All nodes, in order of their numbers.
     pub nodes: Vec<NodeView>,
-}
-
-/// The state of a cluster at one moment.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
-pub struct Observation {
-    /// The leader and the nodes.
-    #[serde(flatten)]
-    pub status: ClusterStatus,
     /// Why this node leads: how it lost the leader before it, or how it was elected.
     pub reason: Option<String>,
     /// The latest 40 leader changes that the nodes have recorded, in order of time.
     pub changes: Vec<ObservedChange>,
+    /// The health, then the load: "2 of 3 up, node 2 leads, 1200 commands/s, latency 1.3 ms".
+    pub headline: String,
+    /// What is wrong, the most severe first.
+    pub findings: Vec<HealthFinding>,
+    /// How many further nodes may fail, whichever they are.
+    pub survives: usize,
+    /// The commands that the leader has applied in the last second, if it reports them.
+    pub commands_per_second: Option<u64>,
+    /// Their mean time from the proposal until they were applied, in microseconds.
+    pub latency_us: Option<u64>,
+    /// For each node, the peers that its failure detector suspects.
+    #[cfg_attr(feature = "openapi", schema(value_type = BTreeMap<String, Vec<u64>>))]
+    pub suspects: BTreeMap<u64, Vec<u64>>,
+    /// The latest changes of the leader, oldest first.
+    pub failovers: Vec<Failover>,
+    /// The commands that the cluster has dropped.
+    pub drops: DroppedCommands,
 }
 
 /// One node as tables and JSON show it, also if it has not answered.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema), schema(as = NodeStatus))]
 pub struct NodeView {
     /// Its number.
     pub node: u64,
@@ -67,8 +87,10 @@ pub struct NodeView {
     /// The acceptors that it reaches, and how many a quorum needs.
     pub reach: Unavailable,
     /// How much it suspects each other node, in thousandths of the scale of its failure detector.
+    #[cfg_attr(feature = "openapi", schema(value_type = BTreeMap<String, u64>))]
     pub suspicion: BTreeMap<NodeId, u64>,
     /// Its links to the other nodes.
+    #[cfg_attr(feature = "openapi", schema(value_type = BTreeMap<String, LinkReport>))]
     pub links: BTreeMap<NodeId, LinkReport>,
     /// The average time of the recent writes to its log, in microseconds.
     pub write_us: u64,
@@ -80,10 +102,26 @@ pub struct NodeView {
     pub service_version: Option<u32>,
     /// The URL of its HTTP server, if it has one.
     pub http: Option<String>,
+    /// Its versions.
+    pub versions: Option<Versions>,
+    /// The running peers that refuse it, with their reasons.
+    #[cfg_attr(feature = "openapi", schema(value_type = BTreeMap<String, String>))]
+    pub refused_by: BTreeMap<NodeId, String>,
+    /// The alarms about its replica.
+    pub alarm_texts: Vec<String>,
+    /// Nodes with a higher number are preferred as leaders.
+    pub priority: Option<u8>,
+    /// For how long it still gives no vote in an election after its start, in milliseconds.
+    pub elects_after_ms: Option<u64>,
+    /// The fields that need no conversion.
+    #[serde(flatten)]
+    #[cfg_attr(feature = "openapi", schema(inline))]
+    pub facts: NodeFacts,
 }
 
 /// A leader change, as one node observed it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct ObservedChange {
     /// Milliseconds since 1970 by the clock of the node's host.
     pub at_ms: u64,
@@ -116,7 +154,8 @@ pub(super) enum NodeState {
 }
 
 impl ClusterStatus {
-    /// Combines reports. Nodes without a report are shown as down.
+    /// What the single reports show, without findings and leader changes. Nodes without a report
+    /// are shown as down.
     pub fn new(
         reports: &BTreeMap<NodeId, Report>,
         addresses: &BTreeMap<NodeId, String>,
@@ -133,8 +172,18 @@ impl ClusterStatus {
             };
             NodeView { node: node.0, addr: address.clone(), ..status }
         });
-        let nodes = nodes.collect();
-        ClusterStatus { leader, nodes }
+        let report = |node: &NodeId| reports.get(node)?.as_ref().ok();
+        let suspects =
+            addresses.keys().map(|node| (node.0, report(node).map(suspects).unwrap_or_default()));
+        let rate = leader.and_then(|leader| report(&NodeId(leader))?.commands);
+        ClusterStatus {
+            leader,
+            nodes: nodes.collect(),
+            commands_per_second: rate.map(|rate| rate.per_second),
+            latency_us: rate.and_then(|rate| Some(rate.latency?.as_micros() as u64)),
+            suspects: suspects.collect(),
+            ..ClusterStatus::default()
+        }
     }
 
     /// Whether every node answered, and all nodes that store the state have applied the same slots.
@@ -144,17 +193,54 @@ impl ClusterStatus {
         applied.is_some()
             && self.nodes.iter().all(|node| node.up && (node.applied.is_none() || level(node)))
     }
+
+    /// Adds what each node has recorded about leader changes.
+    pub(super) fn add_changes(&mut self, records: &BTreeMap<NodeId, Vec<ChangeRecord>>) {
+        let recent = records.iter().map(|(node, records)| (*node, latest(records)));
+        self.failovers = Failover::all(recent.clone());
+        let mut changes = Vec::new();
+        for (node, records) in recent {
+            changes.extend(records.iter().map(|record| ObservedChange::new(node, record.clone())));
+        }
+        changes.sort_by_key(|change| change.at_ms);
+        self.changes = latest(&changes).to_vec();
+
+        let own = || self.changes.iter().filter(|change| Some(change.node) == self.leader);
+        let lost = own().rfind(|change| change.leader.is_none());
+        let reason = lost.or_else(|| own().rfind(|change| change.elect_ms.is_some()));
+        self.reason = reason.map(|change| change.why.clone());
+    }
+
+    /// The text for the field `headline`.
+    pub(super) fn summarize(&self) -> String {
+        let up = self.nodes.iter().filter(|node| node.is_running()).count();
+        let health = format!("{up} of {} up", self.nodes.len());
+        // A leader without a quorum is about to resign, and completes no command.
+        let Some(leader) = self.nodes.iter().find(|node| node.leads()) else {
+            return format!("{health}, no leader");
+        };
+        let mut text = format!("{health}, node {} leads", leader.node);
+        if let Some(rate) = self.commands_per_second {
+            text += &format!(", {rate} commands/s");
+            if rate > 0
+                && let Some(micros) = self.latency_us
+            {
+                text += &format!(", latency {:.1} ms", micros as f64 / 1e3);
+            }
+        }
+        text
+    }
 }
 
 impl NodeView {
     /// Whether it has answered, has not stopped at a fork, and is no former life.
     pub fn is_running(&self) -> bool {
-        self.up && self.parsed_state() != Some(NodeState::Stopped)
+        self.up && self.state != NodeState::Stopped.name()
     }
 
-    /// `None` if the state is only the role.
-    pub(super) fn parsed_state(&self) -> Option<NodeState> {
-        NodeState::ALL.into_iter().find(|state| state.name() == self.state)
+    /// Whether it is the leader, and reaches a quorum.
+    pub fn leads(&self) -> bool {
+        self.state == NodeState::Leads.name()
     }
 
     fn of(report: &NodeStatus, leader: Option<u64>) -> Self {
@@ -188,6 +274,13 @@ impl NodeView {
             certificate_days: Some(report.certificate.days_left(SystemTime::now())),
             service_version: Some(report.service_version),
             http: report.http.clone(),
+            versions: Some(report.versions.clone()),
+            // This needs the reports of the peers too.
+            refused_by: BTreeMap::new(),
+            alarm_texts: report.alarms.iter().map(printable).collect(),
+            priority: Some(report.network.priority),
+            elects_after_ms: report.elects_after.map(|rest| rest.as_millis() as u64),
+            facts: report.facts.clone(),
         }
     }
 }
@@ -210,8 +303,6 @@ impl ObservedChange {
 }
 
 impl NodeState {
-    const ALL: [Self; 4] = [Self::Leads, Self::Down, Self::CutOff, Self::Stopped];
-
     pub(super) fn name(self) -> &'static str {
         match self {
             Self::Leads => "leads",
@@ -245,6 +336,31 @@ fn leader(reports: &BTreeMap<NodeId, Report>) -> Option<NodeId> {
     answered().any(|report| report.node == highest.node).then_some(highest.node)
 }
 
+fn latest<T>(changes: &[T]) -> &[T] {
+    &changes[changes.len().saturating_sub(CHANGES_SHOWN)..]
+}
+
+/// The peers that the detector of a node suspects.
+fn suspects(report: &NodeStatus) -> Vec<u64> {
+    let level = suspected_from(&report.network);
+    let suspected = report.status.suspicion.iter().filter(|(_, suspicion)| **suspicion >= level);
+    suspected.map(|(peer, _)| peer.0).collect()
+}
+
+/// The level from which the detector of a node suspects a peer, in thousandths.
+fn suspected_from(network: &NetworkDetails) -> u64 {
+    let is_phi = match network.settings.get("detector").filter(|name| !name.is_empty()) {
+        Some(name) => parse_detector(name) == Some(DetectorChoice::Phi),
+        None => network.election.policy == ElectionPolicy::Phi,
+    };
+    if is_phi { network.election.phi.threshold_milli.into() } else { 1000 }
+}
+
+/// Parses a name in quotes, which is the same in TOML and JSON. `None` if this release lacks it.
+fn parse_detector(quoted: &str) -> Option<DetectorChoice> {
+    serde_json::from_str(quoted).ok()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -253,6 +369,7 @@ mod tests {
     use paxos_core::Status;
 
     use crate::pki::credentials::CertificateReport;
+    use crate::wire::protocol::status::CommandRate;
 
     fn addresses() -> BTreeMap<NodeId, String> {
         (1..=3).map(|node| (NodeId(node), format!("127.0.0.1:740{node}"))).collect()
@@ -336,5 +453,49 @@ mod tests {
         let status = ClusterStatus::new(&reports, &addresses());
         assert!(status.is_level(), "a witness is always level");
         assert_eq!((status.nodes[2].role, status.nodes[2].applied), (Some("witness"), None));
+    }
+
+    /// The status of a cluster in which only node 2 answers. It leads.
+    fn status_of_leader(change: impl FnOnce(&mut NodeStatus)) -> ClusterStatus {
+        let (node, mut report) = report(2, Some((1, 2)));
+        change(report.as_mut().unwrap());
+        ClusterStatus::new(&[(node, report)].into(), &addresses())
+    }
+
+    #[test]
+    fn the_headline_gives_health_first() {
+        let rate = CommandRate { per_second: 1200, latency: Some(Duration::from_micros(1340)) };
+        let working = status_of_leader(|report| report.commands = Some(rate));
+        assert_eq!(working.summarize(), "1 of 3 up, node 2 leads, 1200 commands/s, latency 1.3 ms");
+        let cut_off = status_of_leader(|report| report.status.needed_weight = 2);
+        assert_eq!(cut_off.summarize(), "1 of 3 up, no leader");
+    }
+
+    #[test]
+    fn a_peer_is_suspected_from_the_threshold_of_the_detector_on() {
+        let levels = [(NodeId(7), 200), (NodeId(8), 1500), (NodeId(9), 8000)];
+        let with_policy = |policy| {
+            status_of_leader(|report| {
+                report.status.suspicion = levels.into();
+                report.network.election.policy = policy;
+            })
+        };
+        assert_eq!(with_policy(ElectionPolicy::Fixed).suspects[&2], [8, 9]);
+        assert_eq!(with_policy(ElectionPolicy::Phi).suspects[&2], [9]);
+    }
+
+    #[test]
+    fn the_detector_in_the_settings_overrides_the_policy() {
+        let level = |policy, detector: &str| {
+            let mut network = NetworkDetails::default();
+            network.election.policy = policy;
+            network.election.phi.threshold_milli = 5000;
+            network.settings.insert("detector".to_owned(), detector.to_owned());
+            suspected_from(&network)
+        };
+        assert_eq!(level(ElectionPolicy::Fixed, "\"phi\""), 5000);
+        assert_eq!(level(ElectionPolicy::Phi, ""), 5000);
+        assert_eq!(level(ElectionPolicy::Phi, "\"chen\""), 1000);
+        assert_eq!(level(ElectionPolicy::Phi, "\"unknown\""), 1000);
     }
 }

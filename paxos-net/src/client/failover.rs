@@ -12,6 +12,7 @@ use crate::wire::protocol::ChangeRecord;
 /// One change of the leader.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct Failover {
     /// When the new leader was elected, in milliseconds since 1970.
     pub at_ms: u64,

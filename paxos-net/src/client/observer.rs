@@ -7,23 +7,18 @@ use paxos_core::{Ballot, NodeId};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 
-use super::calls::{ALL_NODES_TIMEOUT, ask_over, unreachable};
-use super::cluster::answers_over;
-use super::cluster_status::{Observation, ObservedChange};
+use super::Client;
+use super::calls::{ALL_NODES_TIMEOUT, unreachable};
+use super::cluster_status::{CHANGES_SHOWN, ClusterStatus};
 use super::error::ClientError;
-use super::failover::Failover;
+use super::gather::{answers_over, changes_over};
 use super::health::{ClusterHealth, NodeAnswers};
-use super::overview::Overview;
 use super::wire::Wire;
-use super::{Client, unexpected};
-use crate::wire::protocol::{Call, ChangeRecord, Response};
+use crate::wire::protocol::ChangeRecord;
 
 /// Time limit for the answer of a node, or four round trips if that is longer. An observation also
 /// waits this long for a node that was down.
 const NODE_TIMEOUT: Duration = Duration::from_millis(500);
-
-/// The number of leader changes in an [`Observation`].
-const CHANGES_SHOWN: usize = 40;
 
 /// Asks all nodes of a cluster for their status again and again. The connections stay open.
 pub struct ClusterObserver {
@@ -58,27 +53,7 @@ impl ClusterObserver {
 
     /// Asks every node for its status. A node is shown as down if it has no connection, or if it
     /// does not answer within 500 ms or four round trips.
-    pub async fn observe(&mut self) -> Observation {
-        let health = self.ask_nodes().await;
-        self.observation(&health)
-    }
-
-    /// Like [`ClusterObserver::observe`], with a headline, the findings, and one entry for each
-    /// failover.
-    pub async fn overview(&mut self) -> Overview {
-        let health = self.ask_nodes().await;
-        let details = health.answered().map(|report| (report.node.0, report)).collect();
-        let records = self.nodes.iter().map(|(id, node)| (*id, node.changes.as_slice()));
-        let overview = Overview::new(self.observation(&health), &details, Failover::all(records));
-        Overview {
-            survives: health.survivable_failures(),
-            findings: health.findings,
-            drops: health.drops,
-            ..overview
-        }
-    }
-
-    async fn ask_nodes(&mut self) -> ClusterHealth {
+    pub async fn observe(&mut self) -> ClusterStatus {
         // A client that is pinned to a node would learn of new members only in a call.
         self.client.inner.nodes.apply_addresses();
         let addresses = self.client.inner.nodes.addresses();
@@ -98,26 +73,9 @@ impl ClusterObserver {
             self.nodes.insert(number, node);
             reports.insert(number, report);
         }
-        ClusterHealth::new(reports, &addresses)
-    }
-
-    fn observation(&self, health: &ClusterHealth) -> Observation {
-        let status = health.status.clone();
-        let changes = self.changes();
-        let own = || changes.iter().filter(|change| Some(change.node) == status.leader);
-        let lost = own().rfind(|change| change.leader.is_none());
-        let reason = lost.or_else(|| own().rfind(|change| change.elect_ms.is_some()));
-        Observation { reason: reason.map(|change| change.why.clone()), status, changes }
-    }
-
-    fn changes(&self) -> Vec<ObservedChange> {
-        let records = |(number, node): (&NodeId, &ObservedNode)| {
-            let number = *number;
-            node.changes.clone().into_iter().map(move |change| ObservedChange::new(number, change))
-        };
-        let mut changes: Vec<_> = self.nodes.iter().flat_map(records).collect();
-        changes.sort_by_key(|change| change.at_ms);
-        changes.split_off(changes.len().saturating_sub(CHANGES_SHOWN))
+        // The records of a node that is down stay in the history.
+        let changes = self.nodes.iter().map(|(number, node)| (*number, node.changes.clone()));
+        ClusterHealth::new(reports, changes.collect(), &addresses).status
     }
 }
 
@@ -136,8 +94,7 @@ impl ObservedNode {
         let answers = answers_over(&wire, deadline()).await?;
         let report = &answers.report;
         if report.status.leader != self.leader || self.changes.is_empty() {
-            let response = ask_over(&wire, Call::Changes, deadline()).await?;
-            let Response::Changes(changes) = response else { return Err(unexpected()) };
+            let changes = changes_over(&wire, deadline()).await?;
             self.leader = report.status.leader;
             self.add(changes);
         }

@@ -14,10 +14,13 @@ const PAGE_BYTES: usize = 256 << 10;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 #[non_exhaustive]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct DroppedCommands {
     /// Their number.
+    #[cfg_attr(feature = "openapi", schema(required = true))]
     pub count: u64,
     /// The newest 64 of them, oldest first.
+    #[cfg_attr(feature = "openapi", schema(required = true))]
     pub recent: Vec<DroppedCommand>,
 }
 
@@ -31,8 +34,10 @@ impl DroppedCommands {
 /// A command that the cluster has dropped.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct DroppedCommand {
     /// Its slot.
+    #[cfg_attr(feature = "openapi", schema(value_type = u64))]
     pub slot: Slot,
     /// Its number within the slot.
     pub index: u32,

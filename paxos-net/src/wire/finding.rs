@@ -11,12 +11,16 @@ use serde::{Deserialize, Serialize};
 /// A problem, and what to do about it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema), schema(as = Finding))]
 pub struct HealthFinding {
     /// The kind of the problem.
+    #[cfg_attr(feature = "openapi", schema(value_type = String))]
     pub symptom: Symptom,
-    /// What follows from it.
+    /// What follows from it: `warning`, `fault`, `unreliable`, `unready` or `stuck`.
+    #[cfg_attr(feature = "openapi", schema(value_type = String))]
     pub severity: Severity,
     /// The node that has it; `None`: the whole cluster.
+    #[cfg_attr(feature = "openapi", schema(value_type = Option<u64>))]
     pub node: Option<NodeId>,
     /// The problem and its remedy, without control characters.
     pub text: String,
@@ -29,14 +33,16 @@ pub struct HealthFinding {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 #[non_exhaustive]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct CatchUpProgress {
-    /// The present step.
+    /// The present step: `export`, `copy`, `import` or `log`.
+    #[cfg_attr(feature = "openapi", schema(value_type = String, required = true))]
     pub step: CatchUpStep,
     /// The size of the snapshot, during its copy and its import.
     pub bytes: Option<u64>,
     /// How many of these bytes the step has handled.
     pub bytes_done: Option<u64>,
-    /// The chosen slots that the node has not applied, in the step [`CatchUpStep::Log`].
+    /// The chosen slots that the node has not applied, in the step `log`.
     pub slots_left: Option<u64>,
     /// The estimate for this step; `None` at its start, and while the node does not gain.
     pub seconds_left: Option<u64>,

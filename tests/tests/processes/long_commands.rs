@@ -38,7 +38,7 @@ fn replace(cluster: &mut Cluster, old: u64) {
 async fn observe(client: Client, nodes: watch::Sender<Vec<u64>>) {
     let mut observer = ClusterObserver::new(client);
     loop {
-        let status = observer.observe().await.status;
+        let status = observer.observe().await;
         nodes.send_replace(status.nodes.iter().map(|line| line.node).collect());
         sleep(Duration::from_millis(500)).await;
     }

@@ -64,6 +64,7 @@ mod several_clusters;
 mod shells;
 mod slow_disks;
 mod snapshots;
+mod status_document;
 mod stuck_services;
 mod threads;
 mod torture;

@@ -145,8 +145,7 @@ fn a_distant_client_sees_which_nodes_are_up() {
         let statuses = client.statuses().await;
         assert!(statuses.values().all(Result::is_ok), "{statuses:?}");
         let mut observer = ClusterObserver::new(client);
-        let mut up =
-            async || observer.observe().await.status.nodes.iter().filter(|it| it.up).count();
+        let mut up = async || observer.observe().await.nodes.iter().filter(|it| it.up).count();
         assert_eq!(up().await, 3);
         cluster.crash(NodeId(3));
         assert_eq!(up().await, 2);

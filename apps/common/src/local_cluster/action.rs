@@ -80,7 +80,7 @@ async fn inject(
     done: &str,
 ) -> anyhow::Result<String> {
     // A node without a quorum may still have the highest ballot, but the displays show no leader.
-    let leader = children.status().await.nodes.into_iter().find(|line| line.state == "leads");
+    let leader = children.status().await.nodes.into_iter().find(|line| line.leads());
     let Some(node) = node.or(leader.map(|line| NodeId(line.node))) else {
         return Ok("there is no leader: choose a node".to_owned());
     };

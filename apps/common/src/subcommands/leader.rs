@@ -14,7 +14,6 @@ use crate::cli::exit::{Exit, Fault};
 use crate::cli::options::Common;
 use crate::cli::output::Output;
 use crate::cli::timestamp::rfc3339;
-use crate::subcommands::versions::ClusterVersions;
 
 /// How long a finished transfer waits for the priorities of the nodes, which only a warning needs.
 const DETAILS_GRACE: Duration = Duration::from_millis(500);
@@ -116,15 +115,16 @@ fn transfer(common: &Common, to: Option<NodeId>, output: &Output) -> anyhow::Res
     }
     let ((membership, from, leader), details) = common.with_client(async |client| {
         let asking = client.clone();
-        let details = tokio::spawn(async move { ClusterVersions::ask(&asking).await });
+        let details = tokio::spawn(async move { asking.statuses().await });
         let transferred = request_transfer(client, to).await?;
         let details = timeout(DETAILS_GRACE, details).await.ok().and_then(Result::ok);
         Ok((transferred, details.unwrap_or_default()))
     })?;
     let mut transferred = BTreeMap::from([("from", from.0), ("leader", leader.0)]);
-    let best = membership.candidates().max_by_key(|node| details.priority(*node));
-    let own = details.priority(leader);
-    let preferred = best.filter(|best| own.is_some() && details.priority(*best) > own);
+    let priority = |node| Some(details.get(&node)?.as_ref().ok()?.network.priority);
+    let best = membership.candidates().max_by_key(|node| priority(*node));
+    let own = priority(leader);
+    let preferred = best.filter(|best| own.is_some() && priority(*best) > own);
     transferred.extend(preferred.map(|node| ("returns_to", node.0)));
     output.result(format_args!("node {} leads", leader.0), &transferred)?;
     if let Some(NodeId(preferred)) = preferred {

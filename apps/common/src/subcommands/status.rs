@@ -1,11 +1,10 @@
 //! `status`: shows the leader and the state of every node.
 
-use std::collections::BTreeMap;
 use std::time::SystemTime;
 
 use clap::Args;
 use paxos_core::NodeId;
-use paxos_net::internal::{ClusterStatus, DroppedCommands, NodeView, Versions, expiry_warning};
+use paxos_net::internal::{ClusterStatus, NodeView, expiry_warning};
 use paxos_net::{ClusterHealth, HealthFinding, Symptom};
 use serde::Serialize;
 
@@ -13,7 +12,7 @@ use crate::cli::exit::{Exit, Fault};
 use crate::cli::options::Common;
 use crate::cli::output::Output;
 use crate::subcommands::quorums::node_list;
-use crate::subcommands::versions::ClusterVersions;
+use crate::subcommands::versions::version_lines;
 
 /// The arguments of `status`.
 #[derive(Args, Debug)]
@@ -40,10 +39,9 @@ impl StatusCommand {
     pub fn run(&self, output: &Output) -> anyhow::Result<Exit> {
         let health = self.common.with_client(async |client| Ok(client.health().await))?;
         let status = &health.status;
-        let versions = ClusterVersions::in_health(&health);
-        let result = StatusResult::new(&health, &versions, self.stop_verdict(&health)?);
+        let result = StatusResult { status, without: self.stop_verdict(&health)? };
         let table = table_with(status, |node| certificate_warning(&health, NodeId(node.node)));
-        let lines = [vec![table], versions.lines(), result.priorities(), result.health()];
+        let lines = [vec![table], version_lines(status), priorities(status), result.health()];
         output.result(lines.concat().join("\n"), &result)?;
         for line in status.nodes.iter().filter(|line| !line.up) {
             let why = line.why.as_deref().unwrap_or("no answer");
@@ -85,14 +83,11 @@ impl StatusCommand {
     }
 }
 
-/// A [`ClusterStatus`] with the versions of its nodes.
+/// The status, and the answer to `--without` if that was given.
 #[derive(Serialize)]
 struct StatusResult<'a> {
-    leader: Option<u64>,
-    nodes: Vec<NodeResult<'a>>,
-    findings: &'a [HealthFinding],
-    survives: usize,
-    drops: &'a DroppedCommands,
+    #[serde(flatten)]
+    status: &'a ClusterStatus,
     #[serde(skip_serializing_if = "Option::is_none")]
     without: Option<StopVerdict>,
 }
@@ -105,75 +100,26 @@ struct StopVerdict {
     why: Option<String>,
 }
 
-#[derive(Serialize)]
-struct NodeResult<'a> {
-    #[serde(flatten)]
-    status: &'a NodeView,
-    versions: Option<&'a Versions>,
-    holds_upgrade: bool,
-    refused_by: BTreeMap<NodeId, String>,
-    alarm_texts: Vec<String>,
-    priority: Option<u8>,
-    elects_after_ms: Option<u128>,
-}
-
-impl<'a> StatusResult<'a> {
-    fn new(
-        health: &'a ClusterHealth,
-        versions: &'a ClusterVersions,
-        without: Option<StopVerdict>,
-    ) -> Self {
-        let nodes = health.status.nodes.iter().map(|status| {
-            let node = NodeId(status.node);
-            NodeResult {
-                status,
-                versions: versions.of(node),
-                holds_upgrade: versions.holds_upgrade(node),
-                refused_by: health.refusals(node),
-                alarm_texts: versions.alarms(node),
-                priority: versions.priority(node),
-                elects_after_ms: versions.elects_after(node).map(|rest| rest.as_millis()),
-            }
-        });
-        StatusResult {
-            leader: health.status.leader,
-            nodes: nodes.collect(),
-            findings: &health.findings,
-            survives: health.survivable_failures(),
-            drops: &health.drops,
-            without,
-        }
-    }
-
-    /// A line for each node with a priority above 0.
-    fn priorities(&self) -> Vec<String> {
-        let line = |node: &NodeResult<'_>| {
-            let priority = node.priority.filter(|priority| *priority > 0)?;
-            Some(format!("node {} has priority {priority}", node.status.node))
-        };
-        self.nodes.iter().filter_map(line).collect()
-    }
-
+impl StatusResult<'_> {
     /// A line for each finding that the table lacks, and what the cluster survives.
     fn health(&self) -> Vec<String> {
+        let ClusterStatus { leader, findings, survives, drops, .. } = self.status;
         let is_new = |finding: &&HealthFinding| {
             !matches!(finding.symptom, Symptom::Down | Symptom::Certificate)
         };
-        let mut lines: Vec<_> =
-            self.findings.iter().filter(is_new).map(ToString::to_string).collect();
+        let mut lines: Vec<_> = findings.iter().filter(is_new).map(ToString::to_string).collect();
         // Drops are findings for only a day.
-        let shown =
-            self.findings.iter().filter(|finding| finding.symptom == Symptom::CommandDropped);
-        if self.drops.count > shown.count() as u64
-            && let Some(last) = self.drops.recent.last()
+        let shown = findings.iter().filter(|finding| finding.symptom == Symptom::CommandDropped);
+        if drops.count > shown.count() as u64
+            && let Some(last) = drops.recent.last()
         {
-            let count = self.drops.count;
+            let count = drops.count;
             lines
                 .push(format!("dropped commands: {count}, most recently {last}; see `drops list`"));
         }
-        if self.leader.is_some() {
-            let noun = if self.survives == 1 { "failure" } else { "failures" };
-            lines.push(format!("the cluster survives {} further {noun}", self.survives));
+        if leader.is_some() {
+            let noun = if *survives == 1 { "failure" } else { "failures" };
+            lines.push(format!("the cluster survives {survives} further {noun}"));
         }
         lines.extend(self.without.iter().map(|StopVerdict { nodes, why, .. }| match why {
             None => format!("{} can be stopped now", node_list(nodes)),
@@ -181,6 +127,15 @@ impl<'a> StatusResult<'a> {
         }));
         lines
     }
+}
+
+/// A line for each node with a priority above 0.
+fn priorities(status: &ClusterStatus) -> Vec<String> {
+    let line = |node: &NodeView| {
+        let priority = node.priority.filter(|priority| *priority > 0)?;
+        Some(format!("node {} has priority {priority}", node.node))
+    };
+    status.nodes.iter().filter_map(line).collect()
 }
 
 fn certificate_warning(health: &ClusterHealth, node: NodeId) -> Option<String> {
@@ -252,7 +207,7 @@ mod tests {
             NodeView { node, addr, up, applied: up.then_some(1 << 51), ..NodeView::default() }
         };
         let nodes = vec![node(1, true), node(2, false)];
-        let table = table(&ClusterStatus { leader: Some(1), nodes });
+        let table = table(&ClusterStatus { leader: Some(1), nodes, ..ClusterStatus::default() });
         let lines: Vec<_> = table.lines().collect();
         assert_eq!(lines[0], "leader: node 1");
         assert!(lines[1..].iter().all(|line| line.len() == lines[1].len()), "{table}");

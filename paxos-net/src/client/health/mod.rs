@@ -17,7 +17,7 @@ use crate::transport::dial::DialError;
 use crate::wire::drops::{DroppedCommand, DroppedCommands};
 use crate::wire::finding::{HealthFinding, Severity, Symptom};
 use crate::wire::protocol::status::NodeStatus;
-use crate::wire::protocol::{LinkReport, MembersReport, Unavailable};
+use crate::wire::protocol::{ChangeRecord, LinkReport, MembersReport, Unavailable};
 
 /// A dropped command is a finding for this many milliseconds.
 const DROP_REPORTED_MS: u64 = 24 * 3600 * 1000;
@@ -27,7 +27,7 @@ const DROP_REPORTED_MS: u64 = 24 * 3600 * 1000;
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct ClusterHealth {
-    /// The leader and the nodes.
+    /// All that `status -o json` shows.
     pub status: ClusterStatus,
     /// What is wrong, the most severe first.
     pub findings: Vec<HealthFinding>,
@@ -37,6 +37,8 @@ pub struct ClusterHealth {
     pub members: Option<MembersReport>,
     /// The dropped commands, according to the node that knows most of them.
     pub drops: DroppedCommands,
+    /// The leader changes that each node has recorded, oldest first.
+    pub changes: BTreeMap<NodeId, Vec<ChangeRecord>>,
 }
 
 /// What one node has answered.
@@ -48,9 +50,13 @@ pub(super) struct NodeAnswers {
 pub(super) type AnswersByNode = BTreeMap<NodeId, Result<NodeAnswers, ClientError>>;
 
 impl ClusterHealth {
-    pub(super) fn new(answers: AnswersByNode, addresses: &BTreeMap<NodeId, String>) -> Self {
+    pub(super) fn new(
+        answers: AnswersByNode,
+        changes: BTreeMap<NodeId, Vec<ChangeRecord>>,
+        addresses: &BTreeMap<NodeId, String>,
+    ) -> Self {
         let members = newest_members(&answers).cloned();
-        let mut health = ClusterHealth { members, ..ClusterHealth::default() };
+        let mut health = ClusterHealth { members, changes, ..ClusterHealth::default() };
         for (node, answers) in answers {
             health.reports.insert(node, answers.map(|answers| answers.report));
         }
@@ -62,7 +68,7 @@ impl ClusterHealth {
         health.findings.extend(backups::findings(health.answered()));
         health.add_drops();
         HealthFinding::sort(&mut health.findings);
-        health.correct_status();
+        health.complete_status();
         health
     }
 
@@ -149,7 +155,9 @@ impl ClusterHealth {
         let shortfall = self.evidence(survival::has_stopped).shortfall(&members.membership);
         if self.status.leader.is_none() {
             // A node that is cut off has reported the same.
-            let is_new = self.findings.iter().all(|finding| finding.text != reach.to_string());
+            let cut_off = self.findings.iter().filter(|finding| finding.symptom == Symptom::CutOff);
+            let mut reports = cut_off.filter_map(|finding| self.report(finding.node?));
+            let is_new = reports.all(|report| Unavailable::of(&report.status) != reach);
             let ballots = self.answered().filter_map(|report| report.status.leader);
             if reach.reached < reach.needed && is_new {
                 add(Symptom::NoLeader, &reach.to_string())
@@ -204,9 +212,11 @@ impl ClusterHealth {
         }
     }
 
-    /// Adds to the status what only the findings show.
-    fn correct_status(&mut self) {
-        for line in &mut self.status.nodes {
+    /// Adds to the status what follows from the answers of several nodes.
+    fn complete_status(&mut self) {
+        let mut lines = std::mem::take(&mut self.status.nodes);
+        for line in &mut lines {
+            line.refused_by = self.refusals(NodeId(line.node));
             for finding in
                 self.findings.iter().filter(|finding| finding.node == Some(NodeId(line.node)))
             {
@@ -217,6 +227,13 @@ impl ClusterHealth {
                 }
             }
         }
+        self.status.nodes = lines;
+        self.status.findings = self.findings.clone();
+        self.status.drops = self.drops.clone();
+        self.status.survives = self.survivable_failures();
+        self.status.add_changes(&self.changes);
+        // The headline does not count the nodes that the findings show as stopped.
+        self.status.headline = self.status.summarize();
     }
 
     fn membership(&self) -> Option<&Membership> {
@@ -246,6 +263,7 @@ impl ClusterHealth {
 }
 
 /// Whether only small packets pass. Heartbeats keep such a link open, but values do not arrive.
+/// A report has only the text of that error, so the text is a part of the protocol.
 pub fn has_small_mtu(link: &LinkReport) -> bool {
     let address = link.address.as_ref().and_then(|address| address.parse().ok());
     address.is_some_and(|address| link.last_error == Some(DialError::SmallMtu(address).to_string()))

@@ -49,7 +49,7 @@ impl Cluster {
 
     fn health(self) -> ClusterHealth {
         let addresses = self.0.keys().map(|node| (*node, String::new())).collect();
-        ClusterHealth::new(self.0, &addresses)
+        ClusterHealth::new(self.0, BTreeMap::new(), &addresses)
     }
 
     fn symptoms(self) -> Vec<Symptom> {
@@ -178,7 +178,10 @@ fn a_former_life_is_reported_and_does_not_count() {
 #[test]
 fn a_link_with_a_small_mtu_counts_as_down() {
     let address = "192.0.2.2:7400";
-    let last_error = Some(DialError::SmallMtu(address.parse().unwrap()).to_string());
+    // Nodes of the last release send this text.
+    let text = "the MTU of the path to 192.0.2.2:7400 is too small: QUIC needs 1228 bytes; raise \
+                it on the interfaces and tunnels of that path";
+    let last_error = Some(text.to_owned());
     let link =
         LinkReport { up: true, address: Some(address.into()), last_error, ..LinkReport::default() };
     let narrow =

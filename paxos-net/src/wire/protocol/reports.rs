@@ -30,6 +30,7 @@ pub struct MembersReport {
 
 /// The status of a link to a peer.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema), schema(as = PeerLink))]
 pub struct LinkReport {
     /// Whether the link is up: the peer has accepted this node's hello.
     pub up: bool,

@@ -159,10 +159,11 @@ pub struct NodeStatus {
     pub formation: Option<PeerDetails>,
 }
 
-/// The fields of a [`NodeStatus`] that `status -o json` and `GET /v1/status` show for each node as
-/// they are. A node that does not answer gets the defaults.
+/// What `status -o json` and `GET /v1/status` show as the node has reported it. A node that does
+/// not answer gets the defaults.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct NodeFacts {
     /// Whether its settings keep the cluster from switching to the version of its program.
     pub holds_upgrade: bool,
@@ -234,6 +235,7 @@ mod null_if_default {
 /// The versions of a program, or of a node that runs it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema), schema(as = NodeVersions))]
 pub struct Versions {
     /// The release of the framework's crates in the program.
     pub program: String,
@@ -244,8 +246,10 @@ pub struct Versions {
     /// The highest version of the service that the program supports.
     pub service: u32,
     /// The highest version of the framework that the program supports.
+    #[cfg_attr(feature = "openapi", schema(value_type = u32))]
     pub framework: FrameworkVersion,
     /// The version of the framework that the cluster requires, as far as the node knows.
+    #[cfg_attr(feature = "openapi", schema(value_type = u32))]
     pub cluster_framework: FrameworkVersion,
 }
 

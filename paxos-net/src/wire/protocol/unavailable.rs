@@ -4,9 +4,11 @@ use paxos_core::Status;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-/// Why the cluster did not answer, measured by the weight of the acceptors that the node can reach.
+/// The weight of the acceptors that a node reaches. As an error, it is why the cluster did not
+/// answer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize, Error)]
 #[error("{}", self.text())]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema), schema(as = Reach))]
 pub struct Unavailable {
     /// The weight of the reachable acceptors.
     pub reached: u64,

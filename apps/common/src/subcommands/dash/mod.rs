@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use clap::Args;
 use paxos_net::Client;
-use paxos_net::internal::{ClusterObserver, Overview};
+use paxos_net::internal::{ClusterObserver, ClusterStatus};
 use ratatui::DefaultTerminal;
 use ratatui::crossterm::event::{self, Event, KeyCode, KeyEventKind, KeyModifiers};
 use tokio::sync::{mpsc, watch};
@@ -63,7 +63,7 @@ pub fn is_interactive() -> bool {
 pub struct Dashboard {
     terminal: DefaultTerminal,
     keys: mpsc::Receiver<KeyCode>,
-    observations: watch::Receiver<Overview>,
+    observations: watch::Receiver<ClusterStatus>,
     /// When to add the current leader to `leaders`.
     samples: Interval,
     /// The latest leaders, oldest first.
@@ -78,12 +78,12 @@ impl Dashboard {
     /// # Errors
     /// If the terminal cannot be used, or a thread cannot start.
     pub fn open(client: Client) -> io::Result<Self> {
-        let (sender, observations) = watch::channel(Overview::default());
+        let (sender, observations) = watch::channel(ClusterStatus::default());
         let mut observing = JoinSet::new();
         observing.spawn(async move {
             let mut observer = ClusterObserver::new(client);
             loop {
-                sender.send_replace(observer.overview().await);
+                sender.send_replace(observer.observe().await);
                 sleep(INTERVAL).await;
             }
         });
@@ -119,7 +119,7 @@ impl Dashboard {
                 }
                 Ok(()) = self.observations.changed() => {}
                 _ = self.samples.tick() => {
-                    let leader = self.observations.borrow().observation.status.leader;
+                    let leader = self.observations.borrow().leader;
                     if self.leaders.len() == SAMPLES_MAX {
                         self.leaders.pop_front();
                     }
@@ -130,9 +130,9 @@ impl Dashboard {
     }
 
     fn draw(&mut self, notes: &[String], help: &str) -> io::Result<()> {
-        let overview = self.observations.borrow();
+        let status = self.observations.borrow();
         let leaders = self.leaders.make_contiguous();
-        let picture = view::Picture { overview: &overview, leaders, notes, help };
+        let picture = view::Picture { status: &status, leaders, notes, help };
         self.terminal.draw(|frame| picture.draw(frame)).map(drop)
     }
 }

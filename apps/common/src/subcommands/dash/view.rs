@@ -1,7 +1,7 @@
 //! Draws the state of a cluster.
 
 use paxos_net::Symptom;
-use paxos_net::internal::{Failover, NodeView, Overview};
+use paxos_net::internal::{ClusterStatus, Failover, NodeView};
 use ratatui::Frame;
 use ratatui::layout::{Constraint, Layout};
 use ratatui::style::{Color, Modifier, Style, Stylize};
@@ -40,7 +40,7 @@ const OPTIONAL: [usize; 6] = [5, 2, 6, 8, 7, 4];
 
 /// What the terminal shows.
 pub(super) struct Picture<'a> {
-    pub overview: &'a Overview,
+    pub status: &'a ClusterStatus,
     /// The latest leaders, oldest first.
     pub leaders: &'a [Option<u64>],
     pub notes: &'a [String],
@@ -50,7 +50,7 @@ pub(super) struct Picture<'a> {
 
 impl Picture<'_> {
     pub(super) fn draw(&self, frame: &mut Frame<'_>) {
-        let nodes = self.overview.observation.status.nodes.len() as u16;
+        let nodes = self.status.nodes.len() as u16;
         let notes = self.notes.len() as u16;
         let findings = self.findings();
         let heights = [
@@ -75,23 +75,23 @@ impl Picture<'_> {
 
     /// The health and the load.
     fn title(&self) -> Line<'static> {
-        let nodes = &self.overview.observation.status.nodes;
+        let nodes = &self.status.nodes;
         if nodes.is_empty() {
             return Line::from("connecting to the nodes");
         }
-        let title = Line::from(self.overview.headline.clone()).bold();
-        if nodes.iter().any(|node| node.state == "leads") { title } else { title.fg(Color::Red) }
+        let title = Line::from(self.status.headline.clone()).bold();
+        if nodes.iter().any(NodeView::leads) { title } else { title.fg(Color::Red) }
     }
 
     /// The most severe findings. The table shows the nodes that are down.
     fn findings(&self) -> Vec<Line<'static>> {
         let findings =
-            self.overview.findings.iter().filter(|finding| finding.symptom != Symptom::Down);
+            self.status.findings.iter().filter(|finding| finding.symptom != Symptom::Down);
         findings.take(FINDINGS_SHOWN).map(|finding| Line::from(finding.to_string())).collect()
     }
 
     fn table(&self, width: u16) -> Table<'static> {
-        let status = &self.overview.observation.status;
+        let status = self.status;
         let last = status.nodes.iter().filter_map(|node| node.chosen).max().unwrap_or(0);
         let mut widths = HEADER.map(|title| title.len() as u16);
         let rows = status.nodes.iter().map(|node| {
@@ -101,7 +101,7 @@ impl Picture<'_> {
                 (true, true) => Style::new().add_modifier(Modifier::BOLD),
                 (true, false) => Style::new(),
             };
-            let suspects = self.overview.suspects.get(&node.node).map_or(&[][..], Vec::as_slice);
+            let suspects = status.suspects.get(&node.node).map_or(&[][..], Vec::as_slice);
             let cells = cells(node, status.leader, last, suspects);
             for (width, cell) in widths.iter_mut().zip(&cells) {
                 *width = (*width).max(cell.chars().count() as u16);
@@ -132,7 +132,7 @@ impl Picture<'_> {
 
     /// The latest leader changes, newest first.
     fn changes(&self, height: u16) -> Paragraph<'static> {
-        let lines = self.overview.failovers.iter().rev().take(usize::from(height));
+        let lines = self.status.failovers.iter().rev().take(usize::from(height));
         let lines: Vec<_> = lines.map(|change| Line::from(describe(change))).collect();
         Paragraph::new(lines)
             .wrap(Wrap { trim: true })
@@ -200,7 +200,6 @@ fn slots(node: &NodeView, last: u64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use paxos_net::internal::ClusterStatus;
     use ratatui::Terminal;
     use ratatui::backend::TestBackend;
 
@@ -218,14 +217,16 @@ mod tests {
         let nodes = vec![node(1, true, 18), node(2, true, 20), node(3, false, 0)];
         let mut failover = Failover::default();
         failover.text = "node 1 → node 2 in 293 ms: n1 was silent".to_owned();
-        let mut overview = Overview::default();
-        overview.observation.status = ClusterStatus { leader: Some(2), nodes };
-        overview.headline = "2 of 3 up, node 2 leads".to_owned();
-        overview.failovers = vec![failover];
+        let status = ClusterStatus {
+            leader: Some(2),
+            nodes,
+            headline: "2 of 3 up, node 2 leads".to_owned(),
+            failovers: vec![failover],
+            ..ClusterStatus::default()
+        };
         let leaders = [Some(1), None, Some(2)];
         let notes = ["17 increments".to_owned()];
-        let picture =
-            Picture { overview: &overview, leaders: &leaders, notes: &notes, help: "q quit" };
+        let picture = Picture { status: &status, leaders: &leaders, notes: &notes, help: "q quit" };
         let mut terminal = Terminal::new(TestBackend::new(width, height)).unwrap();
         terminal.draw(|frame| picture.draw(frame)).unwrap();
         terminal.backend().to_string()

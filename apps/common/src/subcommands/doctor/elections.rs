@@ -44,7 +44,8 @@ pub(super) fn frequent_elections(survey: &ClusterSurvey) -> Option<Problem> {
 fn recent_ends(survey: &ClusterSurvey) -> BTreeMap<Ballot, LeadershipEnd> {
     let mut ends = BTreeMap::new();
     for (id, node) in &survey.nodes {
-        for (before, record) in node.changes.iter().zip(node.changes.iter().skip(1)) {
+        let changes = survey.changes_of(*id);
+        for (before, record) in changes.iter().zip(changes.iter().skip(1)) {
             if node.clock_ms.saturating_sub(record.at_ms) <= WINDOW_MINUTES * 60_000
                 && let Some(ballot) = before.change.leader
                 && let Some(end) = end_of(ballot, *id, &record.change)
@@ -55,7 +56,7 @@ fn recent_ends(survey: &ClusterSurvey) -> BTreeMap<Ballot, LeadershipEnd> {
         }
     }
     // A suspicion of the present leader has caused no election.
-    let present = survey.leader().and_then(|(_, node)| node.leader);
+    let present = survey.leader().and_then(|(_, node)| node.status.leader);
     ends.retain(|ballot, _| Some(*ballot) != present);
     ends
 }

@@ -33,13 +33,13 @@ pub(super) fn several_clusters(search: &ClusterSearch) -> Vec<Problem> {
 
 /// What an operator should know, although the cluster works. `answers` are those of the addresses
 /// in the list of this command.
-pub(super) fn advice(
+pub(super) fn advice<'a>(
     membership: &Membership,
-    details: &BTreeMap<NodeId, NodeStatus>,
+    nodes: impl Iterator<Item = &'a NodeStatus>,
     answers: &PeerAnswers,
 ) -> Vec<String> {
     let mut lines = Vec::new();
-    let lists = lists(details);
+    let lists = lists(nodes);
     if lists.len() > 1 {
         let each = lists.iter().map(|(list, nodes)| format!("{list} on {}", node_list(nodes)));
         lines.push(format!(
@@ -77,11 +77,11 @@ pub(super) fn advice(
 }
 
 /// The nodes with each list.
-fn lists(details: &BTreeMap<NodeId, NodeStatus>) -> BTreeMap<&PeerList, Vec<NodeId>> {
+fn lists<'a>(nodes: impl Iterator<Item = &'a NodeStatus>) -> BTreeMap<&'a PeerList, Vec<NodeId>> {
     let mut lists = BTreeMap::<_, Vec<_>>::new();
-    for (node, details) in details {
-        if let Some(formation) = &details.formation {
-            lists.entry(&formation.peers).or_default().push(*node);
+    for status in nodes {
+        if let Some(formation) = &status.formation {
+            lists.entry(&formation.peers).or_default().push(status.node);
         }
     }
     lists

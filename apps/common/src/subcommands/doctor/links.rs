@@ -6,7 +6,7 @@ use paxos_core::NodeId;
 use paxos_net::CongestionControl;
 
 use super::findings::{Check, Problem};
-use super::survey::{ClusterSurvey, SurveyedNode};
+use super::survey::ClusterSurvey;
 
 /// A higher share of lost packets is a problem, in parts per million.
 const LOSS_PPM_MAX: u32 = 5000;
@@ -84,15 +84,15 @@ pub(super) fn badly_placed_leader(survey: &ClusterSurvey) -> Option<Problem> {
 /// The loss in one direction, if it is a problem. Within a host, a busy processor causes it.
 fn loss_ppm(survey: &ClusterSurvey, from: NodeId, to: NodeId) -> Option<u32> {
     let link = survey.link(from, to);
-    let is_local = survey.nodes[&from].local_peers.contains(&to) && !link.is_far();
+    let is_local = survey.is_loopback(from, to) && !link.is_far();
     (link.loss_ppm > LOSS_PPM_MAX && !is_local).then_some(link.loss_ppm)
 }
 
 /// A node forgets its leader changes at a restart, so the first one shows for how long it has run.
 fn is_proven_without_loss(survey: &ClusterSurvey, node: NodeId) -> bool {
-    let SurveyedNode { changes, clock_ms, .. } = &survey.nodes[&node];
-    let is_new =
-        changes.first().is_some_and(|change| clock_ms.saturating_sub(change.at_ms) < PROOF_MS);
+    let clock_ms = survey.nodes[&node].clock_ms;
+    let first = survey.changes_of(node).first();
+    let is_new = first.is_some_and(|change| clock_ms.saturating_sub(change.at_ms) < PROOF_MS);
     let loss = |peer: NodeId| loss_ppm(survey, node, peer).or(loss_ppm(survey, peer, node));
     !is_new && survey.nodes.keys().all(|peer| loss(*peer).is_none())
 }

@@ -18,18 +18,18 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use clap::Args;
 use paxos_actors::config::ClusterFile;
 use paxos_core::{Membership, NodeId, StateMachine};
-use paxos_net::internal::{ChangeRecord, PeerAnswers};
+use paxos_net::internal::PeerAnswers;
 use paxos_net::{Client, ClientConfig, ClientError, ClusterHealth, Symptom};
 use tokio::task::JoinSet;
 
 use crate::cli::exit::Exit;
 use crate::cli::options::{Common, with_client};
 use crate::cli::output::Output;
-use crate::subcommands::versions::ClusterVersions;
+use crate::subcommands::versions::{outdated, version_lines};
 use files::LocalFiles;
 use findings::{Answer, Check, Problem, problems_of_cluster};
 use remedies::RemainingDisks;
-use survey::{ClusterSurvey, SurveyedNode};
+use survey::ClusterSurvey;
 
 /// A node has at least this long to answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -54,8 +54,6 @@ struct Answers {
     /// The newest membership, if a node has sent it.
     membership: Option<Membership>,
     health: ClusterHealth,
-    versions: ClusterVersions,
-    changes: BTreeMap<NodeId, Result<Vec<ChangeRecord>, ClientError>>,
     /// The longest round trip, if a node has answered.
     round_trip: Option<Duration>,
 }
@@ -118,14 +116,14 @@ impl DoctorCommand {
             problems.push(Problem::new(Check::Certificate, None, text));
             Answers::default()
         });
-        let Answers { by_node, membership, health, versions, round_trip, .. } = &answers;
-        for line in versions.lines() {
+        let Answers { by_node, membership, health, round_trip } = &answers;
+        for line in version_lines(&health.status) {
             output.message(line);
         }
         if round_trip.is_none() && self.common.timeout < ClientConfig::TIMEOUT {
             output.message("warning: no node has answered; distant nodes need a longer --timeout");
         }
-        for (node, text) in versions.outdated() {
+        for (node, text) in outdated(&health.status) {
             problems.push(Problem::new(Check::Version, Some(node), text));
         }
         // `explain` says more about a node that is down.
@@ -138,7 +136,7 @@ impl DoctorCommand {
         problems.extend(problems_of_cluster(by_node, membership.as_ref()));
         problems.extend(answers.survey().iter().flat_map(problems_of_survey));
         if let Some(membership) = membership {
-            for line in formation::advice(membership, &versions.0, listed) {
+            for line in formation::advice(membership, health.answered(), listed) {
                 output.message(format_args!("advice: {line}"));
             }
         }
@@ -227,27 +225,19 @@ impl DoctorCommand {
             if let Some(membership) = &membership {
                 nodes = membership.members.keys().copied().collect();
             }
-            let (by_node, health, changes) =
-                tokio::join!(ask_all(client, nodes), client.health(), client.changes());
-            let versions = ClusterVersions::in_health(&health);
-            Ok(Answers { by_node, membership, health, versions, changes, round_trip })
+            let (by_node, health) = tokio::join!(ask_all(client, nodes), client.health());
+            Ok(Answers { by_node, membership, health, round_trip })
         })
     }
 }
 
 impl Answers {
     fn survey(&self) -> Option<ClusterSurvey> {
-        let membership = self.membership.clone()?;
-        let mut nodes = BTreeMap::new();
-        for report in self.by_node.values().filter_map(|answer| answer.report.as_ref().ok()) {
-            let Some(network) = self.versions.network(report.node) else { continue };
-            let mut node = SurveyedNode::new(report, network.clone());
-            if let Some(Ok(changes)) = self.changes.get(&report.node) {
-                node.changes.clone_from(changes);
-            }
-            nodes.insert(report.node, node);
-        }
-        Some(ClusterSurvey { nodes, membership })
+        Some(ClusterSurvey {
+            membership: self.membership.clone()?,
+            nodes: self.health.answered().map(|status| (status.node, status.clone())).collect(),
+            changes: self.health.changes.clone(),
+        })
     }
 }
 

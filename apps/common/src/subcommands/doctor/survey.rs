@@ -1,58 +1,45 @@
-//! The measurements, settings and leader changes of all nodes, in one form for every release.
+//! What the measurements of all nodes show together.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use paxos_core::internal::{LinkMeasurement, Measurements};
-use paxos_core::{Ballot, Membership, NodeId, RoleKind};
+use paxos_core::{Membership, NodeId, RoleKind};
 use paxos_net::NodeStatus;
-use paxos_net::internal::{ChangeRecord, LinkReport, NetworkDetails};
+use paxos_net::internal::ChangeRecord;
 
 /// The nodes that have answered, and the newest membership.
 pub(super) struct ClusterSurvey {
-    pub nodes: BTreeMap<NodeId, SurveyedNode>,
+    pub nodes: BTreeMap<NodeId, NodeStatus>,
+    pub changes: BTreeMap<NodeId, Vec<ChangeRecord>>,
     pub membership: Membership,
-}
-
-/// What one node has reported.
-#[derive(Default)]
-pub(super) struct SurveyedNode {
-    pub network: NetworkDetails,
-    pub has_proposer: bool,
-    pub leader: Option<Ballot>,
-    /// The peers that it reaches at a loopback address.
-    pub local_peers: BTreeSet<NodeId>,
-    pub clock_ms: u64,
-    pub changes: Vec<ChangeRecord>,
-}
-
-impl SurveyedNode {
-    pub(super) fn new(report: &NodeStatus, network: NetworkDetails) -> Self {
-        let local = report.links.iter().filter(|(_, link)| is_loopback(link));
-        SurveyedNode {
-            network,
-            has_proposer: report.hosts.contains(&RoleKind::Proposer),
-            leader: report.status.leader,
-            local_peers: local.map(|(peer, _)| *peer).collect(),
-            clock_ms: report.clock_ms,
-            ..SurveyedNode::default()
-        }
-    }
 }
 
 impl ClusterSurvey {
     /// The node with the highest reported ballot, if it has answered.
-    pub(super) fn leader(&self) -> Option<(NodeId, &SurveyedNode)> {
-        let ballot = self.nodes.values().filter_map(|node| node.leader).max()?;
+    pub(super) fn leader(&self) -> Option<(NodeId, &NodeStatus)> {
+        let ballot = self.nodes.values().filter_map(|node| node.status.leader).max()?;
         Some((ballot.node, self.nodes.get(&ballot.node)?))
     }
 
     /// The nodes that have answered and can lead.
     pub(super) fn candidates(&self) -> impl Iterator<Item = NodeId> {
-        self.membership
-            .candidates()
-            .filter(|node| self.nodes.get(node).is_some_and(|report| report.has_proposer))
+        self.membership.candidates().filter(|node| {
+            self.nodes.get(node).is_some_and(|report| report.hosts.contains(&RoleKind::Proposer))
+        })
+    }
+
+    /// The leader changes that a node has recorded, oldest first.
+    pub(super) fn changes_of(&self, node: NodeId) -> &[ChangeRecord] {
+        self.changes.get(&node).map_or(&[], Vec::as_slice)
+    }
+
+    /// Whether a node reaches a peer at a loopback address.
+    pub(super) fn is_loopback(&self, from: NodeId, to: NodeId) -> bool {
+        let link = self.nodes[&from].links.get(&to);
+        let address = link.and_then(|link| link.address.as_ref()?.parse::<SocketAddr>().ok());
+        address.is_some_and(|address| address.ip().to_canonical().is_loopback())
     }
 
     /// The measurement of one direction; zeros if there is none.
@@ -90,9 +77,4 @@ impl ClusterSurvey {
         let millis = needed.max().unwrap_or_default().as_millis().next_multiple_of(50);
         Duration::from_millis(millis as u64)
     }
-}
-
-fn is_loopback(link: &LinkReport) -> bool {
-    let address = link.address.as_ref().and_then(|address| address.parse::<SocketAddr>().ok());
-    address.is_some_and(|address| address.ip().to_canonical().is_loopback())
 }

@@ -1,13 +1,15 @@
 //! The findings about elections, links and settings, for given surveys.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use paxos_core::internal::{ElectionPhase, LinkMeasurement, Quorums, Resignation};
-use paxos_core::{Ballot, ElectionPolicy, LeaderChange, Membership, NodeId};
-use paxos_net::internal::ChangeRecord;
+use paxos_core::{Ballot, ElectionPolicy, LeaderChange, Membership, NodeId, RoleKind};
+use paxos_net::NodeStatus;
+use paxos_net::internal::{ChangeRecord, LinkReport};
 
 use super::problems_of_survey;
-use super::survey::{ClusterSurvey, SurveyedNode};
+use super::survey::ClusterSurvey;
 
 const MS: Duration = Duration::from_millis(1);
 
@@ -20,22 +22,19 @@ fn survey(round_trips: [u32; 3]) -> ClusterSurvey {
     let node = |id: u64| {
         let link =
             |peer| LinkMeasurement::of_round_trip(round_trips[(id + peer - 3) as usize] * MS);
-        let mut node = SurveyedNode {
-            has_proposer: true,
-            leader: Some(ballot(99)),
-            ..SurveyedNode::default()
-        };
+        let mut node = NodeStatus { hosts: vec![RoleKind::Proposer], ..NodeStatus::default() };
+        node.status.leader = Some(ballot(99));
         let peers = (1..=3).filter(|peer| *peer != id);
         node.network.links = peers.map(|peer| (NodeId(peer), link(peer))).collect();
         node.network.lease = Some(Membership::LEASE);
         (NodeId(id), node)
     };
     let membership = Membership::of_voters((1..=3).map(|id| (NodeId(id), String::new()))).unwrap();
-    ClusterSurvey { nodes: (1..=3).map(node).collect(), membership }
+    ClusterSurvey { nodes: (1..=3).map(node).collect(), changes: BTreeMap::new(), membership }
 }
 
 impl ClusterSurvey {
-    fn node(&mut self, id: u64) -> &mut SurveyedNode {
+    fn node(&mut self, id: u64) -> &mut NodeStatus {
         self.nodes.get_mut(&NodeId(id)).unwrap()
     }
 
@@ -49,8 +48,9 @@ impl ClusterSurvey {
     fn record(&mut self, node: u64, round: u64, why: String, took: Option<ElectionPhase>) {
         let begin = LeaderChange { leader: Some(ballot(round)), why: String::new(), took: None };
         let end = LeaderChange { leader: None, why, took };
-        self.node(node)
-            .changes
+        self.changes
+            .entry(NodeId(node))
+            .or_default()
             .extend([begin, end].map(|change| ChangeRecord { at_ms: 0, change }));
     }
 
@@ -132,7 +132,8 @@ fn loss_counts_only_between_hosts() {
     survey.assert_problems(&["`priority = 1` in settings.toml of node 3"]);
     survey.node(1).network.settings.insert("congestion_control".into(), "\"other\"".into());
     survey.assert_problems(&["set `congestion_control = "]);
-    survey.node(1).local_peers.insert(NodeId(2));
+    let local = LinkReport { address: Some("127.0.0.1:7402".to_owned()), ..LinkReport::default() };
+    survey.node(1).links.insert(NodeId(2), local);
     survey.assert_problems(&[]);
 }
 
