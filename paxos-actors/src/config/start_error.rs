@@ -203,7 +203,8 @@ impl StartError {
 
     /// Whether data of the node is certainly missing or damaged. An error of the system, a foreign
     /// directory or a wrong program is no such proof.
-    pub(crate) fn is_lost_data(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_lost_data(&self) -> bool {
         if let StartError::Database(DatabaseError::Io { source, .. }) = self {
             return DatabaseDamage::is_cause_of(source);
         }

@@ -262,6 +262,16 @@ pub struct LeaderChange {
 }
 
 impl LeaderChange {
+    /// Precedes the successor in the reason for a transfer. The record has no other field for the
+    /// reason, and clients of other releases read it, so these words are a part of the protocol.
+    pub(crate) const TRANSFERRED: &str = "it transferred leadership to";
+
+    /// Whether the node reports that it has transferred its leadership.
+    #[doc(hidden)]
+    pub fn is_transfer(&self) -> bool {
+        self.why.contains(Self::TRANSFERRED)
+    }
+
     /// The effect that reports a change, with its reason.
     pub(crate) fn effect(leader: Option<Ballot>, why: String) -> Effect {
         Effect::LeaderChanged(LeaderChange { leader, why, took: None })

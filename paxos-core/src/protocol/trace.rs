@@ -248,7 +248,7 @@ impl Display for Resignation {
                 write!(f, "slots below {below} were trimmed and could not be learned")
             }
             Resignation::Requested => f.write_str("another node should lead"),
-            Resignation::Transferred(to) => write!(f, "it transferred leadership to {to}"),
+            Resignation::Transferred(to) => write!(f, "{} {to}", LeaderChange::TRANSFERRED),
         }
     }
 }

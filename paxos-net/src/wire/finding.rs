@@ -153,6 +153,39 @@ pub enum Symptom {
     HookFails,
     /// The cluster is new, and refuses clients until all its listed peers vote.
     Forming,
+
+    // Only `doctor` finds the following symptoms. No node sends them.
+    /// The list of peers leads to more than one cluster.
+    SeveralClusters,
+    /// The node has another address than the membership says.
+    Moved,
+    /// The node has another address than the cluster file says.
+    AddressOutdated,
+    /// A certificate cannot be loaded or is rejected, or the nodes trust different authorities.
+    CertificateUnusable,
+    /// The cluster runs another service than this program.
+    OtherService,
+    /// The program of the node is older than that of another one.
+    OldProgram,
+    /// A clock differs from the others.
+    WrongClock,
+    /// Data of the node is certainly missing or damaged.
+    DataLost,
+    /// The node cannot use its files for another reason.
+    FilesUnusable,
+    /// The leader keeps changing.
+    FrequentElections,
+    /// Fixed timers can expire between two heartbeats.
+    TightTimers,
+    /// Leases expire about when they are renewed.
+    ShortLease,
+    /// The node loses packets to a peer.
+    PacketLoss,
+    /// Another node is much nearer to a quorum than the leader.
+    FarLeader,
+    /// The node has other settings than most nodes.
+    SettingsDiffer,
+
     /// A symptom of a later release.
     #[serde(other)]
     Other,
@@ -226,6 +259,11 @@ impl Symptom {
         match self {
             DiskSlow | SnapshotDamaged | Certificate | WrongDate | BackupGone | BackupLags
             | BackupFails | BackupClock | CommandDropped => Severity::Warning,
+            SeveralClusters | Moved | AddressOutdated | CertificateUnusable | OtherService
+            | OldProgram | WrongClock | DataLost | FilesUnusable | FrequentElections
+            | TightTimers | ShortLease | PacketLoss | FarLeader | SettingsDiffer => {
+                Severity::Warning
+            }
             Refused | DiskShort | LinkDown | NoElection | Alarm | Changing | LongCall
             | HookFails | Other => Severity::Fault,
             DiskStalled | DiskFull | Behind | Starting => Severity::Unreliable,

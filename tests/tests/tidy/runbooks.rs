@@ -60,11 +60,11 @@ fn documented(kind: &str) -> BTreeMap<String, String> {
     anchors
 }
 
-/// The variants of an enum without fields, in snake case and sorted.
-fn variants(file: &str, name: &str) -> Vec<String> {
+/// The variants of an enum without fields before the text `end`, in snake case and sorted.
+fn variants(file: &str, name: &str, end: &str) -> Vec<String> {
     let source = read(file);
     let (_, rest) = source.split_once(&format!("enum {name} {{")).unwrap();
-    let (body, _) = rest.split_once("\n}").unwrap();
+    let (body, _) = rest.split_once(end).unwrap();
     let lines = body.lines().map(str::trim).filter(|line| line.starts_with(char::is_uppercase));
     let mut names: Vec<_> = lines.map(|line| snake_case(line.trim_end_matches(','))).collect();
     names.sort();
@@ -105,15 +105,14 @@ fn every_alert_links_to_its_runbook() {
 
 #[test]
 fn the_findings_are_those_of_the_code() {
-    let mut symptoms = variants("paxos-net/src/wire/finding.rs", "Symptom");
-    // It stands for the symptoms of later releases.
-    symptoms.retain(|name| name != "other");
+    // Users see the further symptoms only as the checks of `doctor`.
+    let symptoms = variants("paxos-net/src/wire/finding.rs", "Symptom", "// Only `doctor`");
     assert_eq!(documented("Finding").into_keys().collect::<Vec<_>>(), symptoms);
 }
 
 #[test]
 fn the_checks_are_those_of_doctor() {
-    let mut checks = variants("apps/common/src/subcommands/doctor/findings.rs", "Check");
+    let mut checks = variants("apps/common/src/subcommands/doctor/findings.rs", "Check", "\n}");
     checks.retain(|name| !CHECKS_OF_FINDINGS.contains(&name.as_str()));
     let documented = documented("Check");
     assert_eq!(documented.keys().cloned().collect::<Vec<_>>(), checks);

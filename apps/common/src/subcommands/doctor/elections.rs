@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use paxos_core::internal::{ElectionPhase, format_duration};
 use paxos_core::{Ballot, ElectionPolicy, LeaderChange, NodeId};
+use paxos_net::{HealthFinding, Symptom};
 
-use super::findings::{Check, Problem};
 use super::survey::ClusterSurvey;
 
 /// Older leader changes do not count.
@@ -24,7 +24,7 @@ enum LeadershipEnd {
     Transferred,
 }
 
-pub(super) fn frequent_elections(survey: &ClusterSurvey) -> Option<Problem> {
+pub(super) fn frequent_elections(survey: &ClusterSurvey) -> Option<HealthFinding> {
     let ends = recent_ends(survey);
     let count = |end| ends.values().filter(|other| **other == end).count();
     let resigned = count(LeadershipEnd::Resigned);
@@ -38,7 +38,7 @@ pub(super) fn frequent_elections(survey: &ClusterSurvey) -> Option<Problem> {
         "because leaders stopped or were cut off: read `leader history` and their logs".to_owned()
     };
     let text = format!("{lost} elections in the last {WINDOW_MINUTES} minutes, {advice}");
-    Some(Problem::new(Check::Elections, None, text))
+    Some(HealthFinding::new(Symptom::FrequentElections, None, text))
 }
 
 fn recent_ends(survey: &ClusterSurvey) -> BTreeMap<Ballot, LeadershipEnd> {
@@ -67,8 +67,7 @@ fn end_of(ballot: Ballot, observer: NodeId, change: &LeaderChange) -> Option<Lea
         None
     } else if observer != ballot.node {
         matches!(change.took, Some(ElectionPhase::Detect(_))).then_some(LeadershipEnd::Suspected)
-    } else if change.why.contains("transferred leadership") {
-        // The record is frozen, and only its text has the reason.
+    } else if change.is_transfer() {
         Some(LeadershipEnd::Transferred)
     } else {
         Some(LeadershipEnd::Resigned)

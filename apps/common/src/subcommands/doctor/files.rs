@@ -8,9 +8,8 @@ use paxos_actors::NodeConfig;
 use paxos_actors::config::{ClusterFile, StartError};
 use paxos_actors::internal::{DATA, LockError, OpenError, Snapshots};
 use paxos_core::{Membership, NodeId};
-use paxos_net::{Credentials, VariableError};
+use paxos_net::{Credentials, HealthFinding, Symptom, VariableError};
 
-use super::findings::{Check, Problem};
 use crate::cli::output::Output;
 use crate::cli::variables;
 
@@ -76,7 +75,11 @@ impl LocalFiles {
     }
 
     /// Reads the newest snapshot of a running or stopped node. Its next start needs that one.
-    pub(super) fn damaged_snapshot(&self, cluster_file: &Path, node: NodeId) -> Option<Problem> {
+    pub(super) fn damaged_snapshot(
+        &self,
+        cluster_file: &Path,
+        node: NodeId,
+    ) -> Option<HealthFinding> {
         let config = NodeConfig::load(cluster_file, node, self.node_folder.clone()).ok()?;
         let data = self.data_dir.clone().unwrap_or_else(|| config.folder.join(DATA));
         let newest = config.snapshots_in(&data, true).ok()?.pop()?;
@@ -87,7 +90,7 @@ impl LocalFiles {
             newest.path.display(),
             node.0
         );
-        Some(Problem::new(Check::Data, Some(node), text))
+        Some(HealthFinding::new(Symptom::FilesUnusable, Some(node), text))
     }
 
     /// Checks the data directory and the certificate of one of these nodes.
@@ -96,11 +99,13 @@ impl LocalFiles {
         cluster_file: &Path,
         node: NodeId,
         output: &Output,
-    ) -> Vec<Problem> {
+    ) -> Vec<HealthFinding> {
         let mut problems = Vec::new();
         let config = match NodeConfig::load(cluster_file, node, self.node_folder.clone()) {
             Ok(config) => config,
-            Err(error) => return vec![Problem::new(Check::Data, Some(node), error)],
+            Err(error) => {
+                return vec![HealthFinding::new(Symptom::FilesUnusable, Some(node), error)];
+            }
         };
         if self.node.is_none() && matches!(config.folder.try_exists(), Ok(false)) {
             let node = node.0;
@@ -124,13 +129,37 @@ impl LocalFiles {
                 if self.data_dir.is_none() =>
             {
                 let text = format!("{error}. If `serve` has --data-dir, give it to `doctor` too");
-                problems.push(Problem::new(Check::Data, Some(node), text));
+                problems.push(HealthFinding::new(Symptom::DataLost, Some(node), text));
             }
-            Err(error) => problems.push(Problem::new(Check::Data, Some(node), error)),
+            Err(error) => problems.push(HealthFinding::new(symptom_of(&error), Some(node), error)),
         }
         if let Err(error) = Credentials::load(&config.folder) {
-            problems.push(Problem::new(Check::Certificate, Some(node), error));
+            problems.push(HealthFinding::new(Symptom::CertificateUnusable, Some(node), error));
         }
         problems
+    }
+}
+
+fn symptom_of(error: &StartError) -> Symptom {
+    // A missing directory starts no rejoin by itself, but its remedies are those of lost data.
+    if error.is_lost_data() || matches!(error, StartError::Lock(LockError::NoDirectory { .. })) {
+        Symptom::DataLost
+    } else {
+        Symptom::FilesUnusable
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_kind_of_an_error_decides_whether_data_is_lost() {
+        let path = PathBuf::new;
+        let missing = StartError::Lock(LockError::NoDirectory { path: path() });
+        let damaged = StartError::Open(OpenError::MissingSegment { path: path() });
+        assert_eq!([&missing, &damaged].map(symptom_of), [Symptom::DataLost; 2]);
+        let same_words = StartError::Types(damaged.to_string());
+        assert_eq!(symptom_of(&same_words), Symptom::FilesUnusable);
     }
 }

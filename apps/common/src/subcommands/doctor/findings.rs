@@ -1,10 +1,8 @@
-//! The problems that the answers of the nodes show.
+//! How `doctor` prints a finding, and the findings that the answers of the nodes show.
 
 use std::collections::BTreeMap;
 use std::fmt;
 
-use paxos_actors::internal::LOST_DATA_ADVICE;
-use paxos_core::internal::printable;
 use paxos_core::{Membership, NodeId};
 use paxos_net::{ClientError, HealthFinding, NodeStatus, PeerList, Symptom};
 use serde::Serialize;
@@ -12,10 +10,10 @@ use serde::Serialize;
 /// Clocks may differ by this many milliseconds.
 const CLOCK_DIFFERENCE_MAX: i64 = 1000;
 
-/// What a problem concerns.
+/// What a finding concerns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub(super) enum Check {
+enum Check {
     Address,
     Backup,
     Certificate,
@@ -34,14 +32,14 @@ pub(super) enum Check {
     Version,
 }
 
-/// A problem, and what to do about it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub(super) struct Problem {
+/// A finding as `doctor` prints it.
+#[derive(Serialize)]
+pub(super) struct FindingLine<'a> {
     check: Check,
-    /// The node that has the problem; `None`: this machine or the whole cluster.
+    /// `None`: this machine or the whole cluster.
     #[serde(skip_serializing_if = "Option::is_none")]
-    node: Option<u64>,
-    text: String,
+    node: Option<NodeId>,
+    text: &'a str,
 }
 
 /// The answer of a node, and the time of this machine before and after it.
@@ -51,61 +49,43 @@ pub(super) struct Answer {
     pub report: Result<NodeStatus, ClientError>,
 }
 
-impl Problem {
-    pub(super) fn new(check: Check, node: Option<NodeId>, text: impl fmt::Display) -> Self {
-        Problem { check, node: node.map(|node| node.0), text: printable(text) }
-    }
-
-    /// The node, if the problem is that it has lost data.
-    pub(super) fn lost_node(&self) -> Option<NodeId> {
-        if self.text.contains(LOST_DATA_ADVICE) { self.node.map(NodeId) } else { None }
-    }
-
-    /// Replaces the general advice for a node that has lost data.
-    pub(super) fn advise(&mut self, advice: &str) {
-        self.text = self.text.replace(LOST_DATA_ADVICE, advice);
-    }
-
-    pub(super) fn add_sentence(&mut self, sentence: &str) {
-        self.text = format!("{}. {sentence}", self.text);
-    }
-
-    /// Whether the remedy is another cluster file, other settings or other certificates.
-    pub(super) fn is_about_configuration(&self) -> bool {
-        self.check == Check::Certificate
-            || ["cluster file", "settings.toml"].iter().any(|file| self.text.contains(file))
-    }
-
-    pub(super) fn is_about_data_of(&self, node: NodeId) -> bool {
-        (self.check, self.node) == (Check::Data, Some(node.0))
+impl<'a> FindingLine<'a> {
+    pub(super) fn new(finding: &'a HealthFinding) -> Self {
+        FindingLine { check: Check::of(finding.symptom), node: finding.node, text: &finding.text }
     }
 }
 
-impl From<&HealthFinding> for Problem {
-    fn from(finding: &HealthFinding) -> Self {
+impl fmt::Display for FindingLine<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.node {
+            Some(NodeId(node)) => write!(f, "node {node}: {}", self.text),
+            None => f.write_str(self.text),
+        }
+    }
+}
+
+impl Check {
+    fn of(symptom: Symptom) -> Self {
         use Symptom::*;
-        let check = match finding.symptom {
-            Down | Refused | LinkDown => Check::Network,
-            Forked | Blocked | LongCall | Alarm => Check::Data,
+        match symptom {
+            SeveralClusters | Moved => Check::Address,
+            BackupGone | BackupLags | BackupFails => Check::Backup,
+            Certificate | CertificateUnusable => Check::Certificate,
+            WrongDate | BackupClock | WrongClock => Check::Clock,
+            Forked | Blocked | LongCall | Alarm | DataLost | FilesUnusable => Check::Data,
             DiskHung | DiskStalled | DiskFull | DiskShort | DiskSlow | SnapshotDamaged => {
                 Check::Disk
             }
-            Certificate => Check::Certificate,
-            WrongDate | BackupClock => Check::Clock,
-            BackupGone | BackupLags | BackupFails => Check::Backup,
-            CommandDropped | AwaitsVerdict | HookFails => Check::Service,
-            Starting => Check::Lease,
+            FrequentElections => Check::Elections,
+            Starting | ShortLease => Check::Lease,
+            PacketLoss => Check::Loss,
+            Down | Refused | LinkDown | AddressOutdated => Check::Network,
+            FarLeader => Check::Placement,
+            CommandDropped | AwaitsVerdict | HookFails | OtherService => Check::Service,
+            SettingsDiffer => Check::Settings,
+            TightTimers => Check::Timers,
+            OldProgram => Check::Version,
             _ => Check::Quorum,
-        };
-        Problem::new(check, finding.node, &finding.text)
-    }
-}
-
-impl fmt::Display for Problem {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.node {
-            Some(node) => write!(f, "node {node}: {}", self.text),
-            None => f.write_str(&self.text),
         }
     }
 }
@@ -124,11 +104,30 @@ impl Answer {
     }
 }
 
+/// Whether the remedy can be another cluster file, other settings or other certificates.
+pub(super) fn is_about_configuration(finding: &HealthFinding) -> bool {
+    use Symptom::*;
+    matches!(
+        finding.symptom,
+        Certificate
+            | CertificateUnusable
+            | Refused
+            | AddressOutdated
+            | OtherService
+            | NoElection
+            | FrequentElections
+            | TightTimers
+            | PacketLoss
+            | FarLeader
+            | SettingsDiffer
+    )
+}
+
 /// The problems that the answers show. `membership` is the newest one, if a node has sent it.
 pub(super) fn problems_of_cluster(
     answers: &BTreeMap<NodeId, Answer>,
     membership: Option<&Membership>,
-) -> Vec<Problem> {
+) -> Vec<HealthFinding> {
     let answered = || answers.values().filter_map(|answer| answer.report.as_ref().ok());
     let mut problems = wrong_clocks(answers);
     problems.extend(old_programs(answered()));
@@ -138,7 +137,7 @@ pub(super) fn problems_of_cluster(
 }
 
 /// Compares the clocks of the nodes and of this machine with the one in the middle.
-fn wrong_clocks(answers: &BTreeMap<NodeId, Answer>) -> Vec<Problem> {
+fn wrong_clocks(answers: &BTreeMap<NodeId, Answer>) -> Vec<HealthFinding> {
     let mut clocks = vec![(None, 0)];
     for (node, answer) in answers {
         if let Ok(report) = &answer.report {
@@ -157,13 +156,17 @@ fn wrong_clocks(answers: &BTreeMap<NodeId, Answer>) -> Vec<Problem> {
             (false, Some(_)) => format!("its clock is {seconds} s behind"),
             (false, None) => format!("the clock of this machine is wrong by {seconds} s"),
         };
-        Problem::new(Check::Clock, node, format!("{text}: synchronize it, for example by NTP"))
+        HealthFinding::new(
+            Symptom::WrongClock,
+            node,
+            format!("{text}: synchronize it, for example by NTP"),
+        )
     };
     clocks.into_iter().filter(is_wrong).map(problem).collect()
 }
 
 /// The programs that support only an older version of the service than others.
-fn old_programs<'a>(reports: impl Iterator<Item = &'a NodeStatus>) -> Vec<Problem> {
+fn old_programs<'a>(reports: impl Iterator<Item = &'a NodeStatus>) -> Vec<HealthFinding> {
     let versions: Vec<_> = reports.map(|report| (report.service_version, report.node)).collect();
     let Some((newest, newest_node)) = versions.iter().max().copied() else { return Vec::new() };
     let old = versions.into_iter().filter(|(version, _)| *version < newest);
@@ -173,13 +176,13 @@ fn old_programs<'a>(reports: impl Iterator<Item = &'a NodeStatus>) -> Vec<Proble
              {newest}: upgrade it",
             newest_node.0
         );
-        Problem::new(Check::Version, Some(node), text)
+        HealthFinding::new(Symptom::OldProgram, Some(node), text)
     };
     old.map(problem).collect()
 }
 
 /// The problem that some nodes have an old `ca.pem`, and may accept revoked certificates.
-fn different_trust<'a>(reports: impl Iterator<Item = &'a NodeStatus>) -> Option<Problem> {
+fn different_trust<'a>(reports: impl Iterator<Item = &'a NodeStatus>) -> Option<HealthFinding> {
     let mut nodes = BTreeMap::<_, Vec<String>>::new();
     for report in reports {
         nodes.entry(&report.certificate.trust).or_default().push(report.node.0.to_string());
@@ -189,10 +192,10 @@ fn different_trust<'a>(reports: impl Iterator<Item = &'a NodeStatus>) -> Option<
         "these nodes have different files ca.pem: {}; copy the newest one to all",
         groups.join(" and ")
     );
-    (groups.len() > 1).then(|| Problem::new(Check::Certificate, None, text))
+    (groups.len() > 1).then(|| HealthFinding::new(Symptom::CertificateUnusable, None, text))
 }
 
-fn moved(report: &NodeStatus, membership: &Membership) -> Option<Problem> {
+fn moved(report: &NodeStatus, membership: &Membership) -> Option<HealthFinding> {
     let node = report.node.0;
     let now = &report.address;
     let before = &membership.members.get(&report.node)?.address;
@@ -200,5 +203,6 @@ fn moved(report: &NodeStatus, membership: &Membership) -> Option<Problem> {
         "it has moved from {before} to {now}: run `members move {node} {now}`, so that all nodes \
          and clients store it"
     );
-    (!PeerList::is_same(before, now)).then(|| Problem::new(Check::Address, Some(report.node), text))
+    (!PeerList::is_same(before, now))
+        .then(|| HealthFinding::new(Symptom::Moved, Some(report.node), text))
 }

@@ -5,13 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use paxos_core::internal::is_forming;
 use paxos_core::{MemberRole, Membership, NodeId};
 use paxos_net::internal::{ClusterSearch, PeerAnswer, PeerAnswers};
-use paxos_net::{NodeStatus, PeerList};
+use paxos_net::{HealthFinding, NodeStatus, PeerList, Symptom};
 
-use super::findings::{Check, Problem};
 use crate::subcommands::quorums::node_list;
 
 /// One problem for each cluster, if the listed addresses lead to more than one.
-pub(super) fn several_clusters(search: &ClusterSearch) -> Vec<Problem> {
+pub(super) fn several_clusters(search: &ClusterSearch) -> Vec<HealthFinding> {
     let Some(several) = &search.several else { return Vec::new() };
     let chosen = search.found.iter().flatten().next().map(|member| member.cluster);
     let count = several.addresses().len();
@@ -26,7 +25,7 @@ pub(super) fn several_clusters(search: &ClusterSearch) -> Vec<Problem> {
             "PAXOS_PEERS leads to {count} clusters, and {cluster} answers at {}. {remedy}",
             addresses.join(" and ")
         );
-        problems.push(Problem::new(Check::Address, None, text));
+        problems.push(HealthFinding::new(Symptom::SeveralClusters, None, text));
     }
     problems
 }

@@ -3,9 +3,8 @@
 use std::time::Duration;
 
 use paxos_core::NodeId;
-use paxos_net::CongestionControl;
+use paxos_net::{CongestionControl, HealthFinding, Symptom};
 
-use super::findings::{Check, Problem};
 use super::survey::ClusterSurvey;
 
 /// A higher share of lost packets is a problem, in parts per million.
@@ -18,7 +17,7 @@ const PROOF_MS: u64 = 30_000;
 const PLACEMENT_MARGIN: Duration = Duration::from_millis(20);
 
 /// One problem for each node that loses packets to its peers.
-pub(super) fn lossy_links(survey: &ClusterSurvey) -> Vec<Problem> {
+pub(super) fn lossy_links(survey: &ClusterSurvey) -> Vec<HealthFinding> {
     let mut problems = Vec::new();
     for (id, node) in &survey.nodes {
         let share = |peer: &NodeId| {
@@ -48,12 +47,12 @@ pub(super) fn lossy_links(survey: &ClusterSurvey) -> Vec<Problem> {
         {
             text += &format!(". For a leader without loss, {}", move_leader(survey, better));
         }
-        problems.push(Problem::new(Check::Loss, Some(*id), text));
+        problems.push(HealthFinding::new(Symptom::PacketLoss, Some(*id), text));
     }
     problems
 }
 
-pub(super) fn badly_placed_leader(survey: &ClusterSurvey) -> Option<Problem> {
+pub(super) fn badly_placed_leader(survey: &ClusterSurvey) -> Option<HealthFinding> {
     let (leader, _) = survey.leader()?;
     let priority = |node: NodeId| survey.nodes[&node].network.priority;
     // The picture is about to change while a voter is away or a hand-back is due.
@@ -78,7 +77,7 @@ pub(super) fn badly_placed_leader(survey: &ClusterSurvey) -> Option<Problem> {
         nearest.as_millis(),
         move_leader(survey, better)
     );
-    Some(Problem::new(Check::Placement, Some(leader), text))
+    Some(HealthFinding::new(Symptom::FarLeader, Some(leader), text))
 }
 
 /// The loss in one direction, if it is a problem. Within a host, a busy processor causes it.

@@ -17,9 +17,10 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use clap::Args;
 use paxos_actors::config::ClusterFile;
+use paxos_actors::internal::LOST_DATA_ADVICE;
 use paxos_core::{Membership, NodeId, StateMachine};
 use paxos_net::internal::PeerAnswers;
-use paxos_net::{Client, ClientConfig, ClientError, ClusterHealth, Symptom};
+use paxos_net::{Client, ClientConfig, ClientError, ClusterHealth, HealthFinding, Symptom};
 use tokio::task::JoinSet;
 
 use crate::cli::exit::Exit;
@@ -27,7 +28,7 @@ use crate::cli::options::{Common, with_client};
 use crate::cli::output::Output;
 use crate::subcommands::versions::{outdated, version_lines};
 use files::LocalFiles;
-use findings::{Answer, Check, Problem, problems_of_cluster};
+use findings::{Answer, FindingLine, is_about_configuration, problems_of_cluster};
 use remedies::RemainingDisks;
 use survey::ClusterSurvey;
 
@@ -68,9 +69,10 @@ impl DoctorCommand {
         let files = self.files.with_variables()?;
         let problems = DoctorCommand { files, common: self.common.clone() }.examine::<S>(output)?;
         for problem in &problems {
-            output.result(problem, problem)?;
+            let line = FindingLine::new(problem);
+            output.result(&line, &line)?;
         }
-        if self.common.uses_peers() && problems.iter().any(Problem::is_about_configuration) {
+        if self.common.uses_peers() && problems.iter().any(is_about_configuration) {
             output.message(
                 "with PAXOS_PEERS, each node writes its cluster file from PAXOS_SETTINGS, and its \
                  certificates from PAXOS_SECRET and PAXOS_REVOKED: change those, and restart it",
@@ -83,7 +85,7 @@ impl DoctorCommand {
         Ok(Exit::CheckFailed)
     }
 
-    fn examine<S: StateMachine>(&self, output: &Output) -> anyhow::Result<Vec<Problem>> {
+    fn examine<S: StateMachine>(&self, output: &Output) -> anyhow::Result<Vec<HealthFinding>> {
         let search = self.common.search_all_peers()?;
         let mut problems: Vec<_> = search.iter().flat_map(formation::several_clusters).collect();
         let has_chosen = search.as_ref().is_some_and(|search| matches!(search.found, Ok(Some(_))));
@@ -98,7 +100,7 @@ impl DoctorCommand {
             let runs = cluster.service;
             let wanted = S::NAME.to_owned();
             let error = ClientError::OtherService { runs, wanted };
-            problems.push(Problem::new(Check::Service, None, error));
+            problems.push(HealthFinding::new(Symptom::OtherService, None, error));
         }
         Ok(problems)
     }
@@ -109,11 +111,11 @@ impl DoctorCommand {
         cluster: &ClusterFile,
         listed: &PeerAnswers,
         output: &Output,
-    ) -> Vec<Problem> {
+    ) -> Vec<HealthFinding> {
         let mut problems = Vec::new();
         let answers = self.ask_nodes(&mut problems).unwrap_or_else(|error| {
             let text = format!("the nodes cannot be asked: {error:#}");
-            problems.push(Problem::new(Check::Certificate, None, text));
+            problems.push(HealthFinding::new(Symptom::CertificateUnusable, None, text));
             Answers::default()
         });
         let Answers { by_node, membership, health, round_trip } = &answers;
@@ -124,7 +126,7 @@ impl DoctorCommand {
             output.message("warning: no node has answered; distant nodes need a longer --timeout");
         }
         for (node, text) in outdated(&health.status) {
-            problems.push(Problem::new(Check::Version, Some(node), text));
+            problems.push(HealthFinding::new(Symptom::OldProgram, Some(node), text));
         }
         // `explain` says more about a node that is down.
         let is_silent = |node| by_node.get(&node).is_some_and(|answer| answer.report.is_err());
@@ -132,7 +134,7 @@ impl DoctorCommand {
         let findings = findings.filter(|finding| {
             finding.symptom != Symptom::Down || !finding.node.is_some_and(is_silent)
         });
-        problems.extend(findings.map(Problem::from));
+        problems.extend(findings.cloned());
         problems.extend(problems_of_cluster(by_node, membership.as_ref()));
         problems.extend(answers.survey().iter().flat_map(problems_of_survey));
         if let Some(membership) = membership {
@@ -154,7 +156,10 @@ impl DoctorCommand {
                     membership.as_ref().and_then(|membership| membership.members.get(node));
                 let known = [cluster.address(*node), member.map(|member| member.address.as_str())];
                 let answers_at = by_node.values().find_map(|other| other.address_of(*node));
-                let can_start = !of_files.iter().any(|problem| problem.is_about_data_of(*node));
+                let can_start = !of_files.iter().any(|problem| {
+                    problem.node == Some(*node)
+                        && matches!(problem.symptom, Symptom::DataLost | Symptom::FilesUnusable)
+                });
                 let why = network::explain(*node, known, answers_at, error, *round_trip, can_start);
                 problems.push(why);
             }
@@ -168,7 +173,7 @@ impl DoctorCommand {
         cluster: &ClusterFile,
         answers: &Answers,
         output: &Output,
-    ) -> Vec<Problem> {
+    ) -> Vec<HealthFinding> {
         let mut problems = Vec::new();
         let mut nodes = self.files.nodes(cluster, output);
         if let Some(membership) = &answers.membership {
@@ -183,10 +188,12 @@ impl DoctorCommand {
             }
             problems.extend(self.files.damaged_snapshot(&self.common.cluster_path(), node));
         }
-        let lost: BTreeSet<_> = problems.iter().filter_map(Problem::lost_node).collect();
+        let is_loss = |problem: &HealthFinding| problem.symptom == Symptom::DataLost;
+        let losses = problems.iter().filter(|problem| is_loss(problem));
+        let lost: BTreeSet<_> = losses.filter_map(|problem| problem.node).collect();
         if answers.membership.is_none() {
-            for problem in problems.iter_mut().filter(|problem| problem.lost_node().is_some()) {
-                problem.add_sentence("If the node was removed, only update the cluster file");
+            for problem in problems.iter_mut().filter(|problem| is_loss(problem)) {
+                problem.text += ". If the node was removed, only update the cluster file";
             }
         }
         let stored = || self.files.membership(&self.common.cluster_path(), cluster, &lost);
@@ -198,19 +205,19 @@ impl DoctorCommand {
                 (RemainingDisks { membership, lost, running, has_leader }).advice()
             {
                 for problem in &mut problems {
-                    problem.advise(&advice);
+                    problem.text = problem.text.replace(LOST_DATA_ADVICE, &advice);
                 }
             }
         }
         problems
     }
 
-    fn ask_nodes(&self, problems: &mut Vec<Problem>) -> anyhow::Result<Answers> {
+    fn ask_nodes(&self, problems: &mut Vec<HealthFinding>) -> anyhow::Result<Answers> {
         let config = self.common.client_config()?;
         if let Some(warning) = config.credentials.expiry_warning(SystemTime::now()) {
             let text =
                 format!("the certificate of this client {}", warning.with_advice("renew it"));
-            problems.push(Problem::new(Check::Certificate, None, text));
+            problems.push(HealthFinding::new(Symptom::Certificate, None, text));
         }
         let round_trip =
             with_client(config.clone(), async |client| Ok(client.measure_round_trip().await))?;
@@ -242,7 +249,7 @@ impl Answers {
 }
 
 /// The problems with elections, links and settings.
-fn problems_of_survey(survey: &ClusterSurvey) -> Vec<Problem> {
+fn problems_of_survey(survey: &ClusterSurvey) -> Vec<HealthFinding> {
     let mut problems = Vec::from_iter(elections::frequent_elections(survey));
     problems.extend(links::lossy_links(survey));
     problems.extend(links::badly_placed_leader(survey));

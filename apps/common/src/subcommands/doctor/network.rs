@@ -6,12 +6,11 @@ use std::thread;
 use std::time::Duration;
 
 use paxos_core::NodeId;
-use paxos_net::ClientError;
 use paxos_net::internal::{DialError, Sockets, Udp, WAITS_FOR_CLUSTER, required_mtu};
+use paxos_net::{ClientError, HealthFinding, Symptom};
 use tokio::time::timeout;
 
 use crate::cli::app::block_on;
-use crate::subcommands::doctor::findings::{Check, Problem};
 
 /// The host has at least this long to answer a packet.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
@@ -49,13 +48,13 @@ pub(super) fn explain(
     error: &ClientError,
     round_trip: Option<Duration>,
     can_start: bool,
-) -> Problem {
-    let check = match error {
-        ClientError::Certificate(_) => Check::Certificate,
-        ClientError::OtherService { .. } => Check::Service,
-        _ => Check::Network,
+) -> HealthFinding {
+    let symptom = match error {
+        ClientError::Certificate(_) => Symptom::CertificateUnusable,
+        ClientError::OtherService { .. } => Symptom::OtherService,
+        _ => Symptom::Down,
     };
-    let unexplained = Problem::new(check, Some(node), error.reason());
+    let unexplained = HealthFinding::new(symptom, Some(node), error.reason());
     // A node without data has answered, so its network works.
     let is_waiting = error.reason().contains(WAITS_FOR_CLUSTER);
     if is_waiting || !matches!(error, ClientError::Unreachable { .. }) {
@@ -80,11 +79,14 @@ pub(super) fn explain(
                 format!("no program listens on UDP port {target}: see its data below")
             }
         }
-        _ if current.is_none() => format!(
-            "it has moved to {target}: change its address in the cluster file, and run `members \
-             move {} {target}`",
-            node.0
-        ),
+        _ if current.is_none() => {
+            let text = format!(
+                "it has moved to {target}: change its address in the cluster file, and run \
+                 `members move {} {target}`",
+                node.0
+            );
+            return HealthFinding::new(Symptom::AddressOutdated, Some(node), text);
+        }
         Host::AnswersProbes => format!(
             "{target} answers probes, but no request in time: the node is overloaded, or the MTU \
              of the path back from it is below {} bytes",
@@ -103,7 +105,7 @@ pub(super) fn explain(
              behind a firewall"
         ),
     };
-    Problem::new(check, Some(node), text)
+    HealthFinding::new(symptom, Some(node), text)
 }
 
 fn resolve(address: &str) -> Vec<SocketAddr> {

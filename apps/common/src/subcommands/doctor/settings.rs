@@ -7,13 +7,13 @@ use std::time::Duration;
 use paxos_core::internal::{LeaseTuner, LinkMeasurement, format_duration};
 use paxos_core::{ElectionPolicy, NodeId};
 use paxos_net::internal::NetworkDetails;
+use paxos_net::{HealthFinding, Symptom};
 
-use super::findings::{Check, Problem};
 use super::survey::ClusterSurvey;
 use crate::subcommands::quorums::node_list;
 
 /// The nodes with fixed timers that can expire between two heartbeats of a far peer.
-pub(super) fn tight_timers(survey: &ClusterSurvey) -> Vec<Problem> {
+pub(super) fn tight_timers(survey: &ClusterSurvey) -> Vec<HealthFinding> {
     let mut problems = Vec::new();
     for (id, node) in survey.nodes.iter().filter(|(_, node)| node.network.has_fixed_timers) {
         let election = &node.network.election;
@@ -31,13 +31,13 @@ pub(super) fn tight_timers(survey: &ClusterSurvey) -> Vec<Problem> {
             link.base.as_millis(),
             quoted(survey.suitable_suspect_after())
         );
-        problems.push(Problem::new(Check::Timers, Some(*id), text));
+        problems.push(HealthFinding::new(Symptom::TightTimers, Some(*id), text));
     }
     problems
 }
 
 /// The problem that leases expire about when they are renewed, and will not grow by themselves.
-pub(super) fn short_lease(survey: &ClusterSurvey) -> Option<Problem> {
+pub(super) fn short_lease(survey: &ClusterSurvey) -> Option<HealthFinding> {
     let (leader, node) = survey.leader()?;
     let distance = survey.quorum_distance(leader)?;
     let lease = node.network.lease.filter(|lease| !lease.is_zero() && *lease < 2 * distance)?;
@@ -55,11 +55,11 @@ pub(super) fn short_lease(survey: &ClusterSurvey) -> Option<Problem> {
         format_duration(lease),
         distance.as_millis()
     );
-    Some(Problem::new(Check::Lease, None, text))
+    Some(HealthFinding::new(Symptom::ShortLease, None, text))
 }
 
 /// One problem for each node and setting that differs from the most common value.
-pub(super) fn differences(survey: &ClusterSurvey) -> Vec<Problem> {
+pub(super) fn differences(survey: &ClusterSurvey) -> Vec<HealthFinding> {
     let mut by_key = BTreeMap::<String, BTreeMap<String, Vec<NodeId>>>::new();
     for (id, node) in &survey.nodes {
         for (key, value) in compared(&node.network) {
@@ -86,7 +86,11 @@ pub(super) fn differences(survey: &ClusterSurvey) -> Vec<Problem> {
             let others = node_list(others);
             let text =
                 format!("it runs {present}, unlike {others}: {change} {file}, and restart it");
-            problems.extend(nodes.iter().map(|id| Problem::new(Check::Settings, Some(*id), &text)));
+            problems.extend(
+                nodes
+                    .iter()
+                    .map(|id| HealthFinding::new(Symptom::SettingsDiffer, Some(*id), &text)),
+            );
         }
     }
     problems

@@ -5,9 +5,11 @@ use std::time::Duration;
 
 use paxos_core::internal::{ElectionPhase, LinkMeasurement, Quorums, Resignation};
 use paxos_core::{Ballot, ElectionPolicy, LeaderChange, Membership, NodeId, RoleKind};
-use paxos_net::NodeStatus;
 use paxos_net::internal::{ChangeRecord, LinkReport};
+use paxos_net::{HealthFinding, NodeStatus, Symptom};
+use serde_json::json;
 
+use super::findings::{FindingLine, is_about_configuration};
 use super::problems_of_survey;
 use super::survey::ClusterSurvey;
 
@@ -67,12 +69,14 @@ impl ClusterSurvey {
     /// Asserts that there is one problem for each text, in this order.
     #[track_caller]
     fn assert_problems(&self, texts: &[&str]) {
-        let found: Vec<_> = problems_of_survey(self).iter().map(ToString::to_string).collect();
+        let problems = problems_of_survey(self);
+        let found: Vec<_> =
+            problems.iter().map(|problem| FindingLine::new(problem).to_string()).collect();
         assert_eq!(found.len(), texts.len(), "{found:#?}");
         assert!(found.iter().zip(texts).all(|(line, text)| line.contains(text)), "{found:#?}");
-        for (problem, text) in problems_of_survey(self).iter().zip(texts) {
+        for (problem, text) in problems.iter().zip(texts) {
             let advises_a_setting = text.contains("set `");
-            assert!(!advises_a_setting || problem.is_about_configuration(), "{problem}");
+            assert!(!advises_a_setting || is_about_configuration(problem), "{problem}");
         }
     }
 }
@@ -82,6 +86,33 @@ fn default_settings_suit_every_distance() {
     for round_trips in [[1; 3], [600; 3], [150, 220, 80], [2, 200, 200], [0; 3]] {
         survey(round_trips).assert_problems(&[]);
     }
+}
+
+#[test]
+fn the_json_of_a_finding_has_its_check_whatever_its_text_is() {
+    let json = |symptom, node| {
+        serde_json::to_value(FindingLine::new(&HealthFinding::new(symptom, node, "x"))).unwrap()
+    };
+    for (symptom, check) in [
+        (Symptom::SeveralClusters, "address"),
+        (Symptom::Moved, "address"),
+        (Symptom::AddressOutdated, "network"),
+        (Symptom::CertificateUnusable, "certificate"),
+        (Symptom::OtherService, "service"),
+        (Symptom::OldProgram, "version"),
+        (Symptom::WrongClock, "clock"),
+        (Symptom::DataLost, "data"),
+        (Symptom::FilesUnusable, "data"),
+        (Symptom::FrequentElections, "elections"),
+        (Symptom::TightTimers, "timers"),
+        (Symptom::ShortLease, "lease"),
+        (Symptom::PacketLoss, "loss"),
+        (Symptom::FarLeader, "placement"),
+        (Symptom::SettingsDiffer, "settings"),
+    ] {
+        assert_eq!(json(symptom, None), json!({"check": check, "text": "x"}));
+    }
+    assert_eq!(json(Symptom::Down, Some(NodeId(2)))["node"], 2);
 }
 
 #[test]
@@ -120,6 +151,12 @@ fn transfers_and_withdrawn_suspicions_are_no_elections() {
     }
     [11, 12, 13, 99, 99].into_iter().for_each(|round| survey.suspect(round));
     survey.assert_problems(&[]);
+}
+
+#[test]
+fn a_transfer_of_the_last_release_is_recognized() {
+    let why = "n1 resigned: it transferred leadership to n2".to_owned();
+    assert!(LeaderChange { leader: None, why, took: None }.is_transfer());
 }
 
 #[test]
