@@ -28,7 +28,7 @@ use crate::transport::dial::DialError;
 use crate::wire::protocol::{Call, ClientResponse, Refused, Response, Unavailable};
 
 /// Time limit for a call to all nodes. See [`Client::answer_deadline`] for distant ones.
-pub(super) const ALL_NODES_TIMEOUT: Duration = Duration::from_secs(2);
+pub(crate) const ALL_NODES_TIMEOUT: Duration = Duration::from_secs(2);
 /// The delay before the first retry. It doubles with each further retry.
 const RETRY_DELAY_MIN: Duration = Duration::from_millis(5);
 /// The minimum delay after a node was busy, for each byte of the call. Without it, clients would
@@ -56,7 +56,7 @@ const KEY_TOO_OLD: &str = "the lifetime of the key is nearly over, and a later r
 
 /// A boxed future is compiled in this crate, any other one in every program that awaits it. That
 /// would take 10 s for each program.
-pub(super) type Boxed<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
+pub(crate) type Boxed<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
 /// A call that failed.
 pub(super) struct FailedCall {
@@ -517,7 +517,7 @@ impl Client {
 
     /// The deadline for the first answer on a new connection: `deadline`, or later if the node is
     /// distant and the timeout of the client allows it.
-    pub(super) fn answer_deadline(&self, wire: &Wire, deadline: Instant) -> Instant {
+    pub(crate) fn answer_deadline(&self, wire: &Wire, deadline: Instant) -> Instant {
         let needed = wire.opened() + 4 * wire.round_trip();
         deadline.max(needed.min(wire.dialed() + self.timeout()))
     }
@@ -549,7 +549,7 @@ impl Client {
 
     /// A connection to one node. Its hello may end after `deadline`, within the timeout of the
     /// client.
-    pub(super) async fn dial(&self, node: NodeId, deadline: Instant) -> Result<Wire, ClientError> {
+    pub(crate) async fn dial(&self, node: NodeId, deadline: Instant) -> Result<Wire, ClientError> {
         let nodes = &self.inner.nodes;
         let limit = deadline.max(self.extended(self.deadline()));
         let dialed = timeout_at(limit, nodes.dial(node, Some(deadline), None)).await;
@@ -598,7 +598,7 @@ pub(super) fn reply_of(
 }
 
 /// Sends a call over this connection, without retries.
-pub(super) async fn ask_over(
+pub(crate) async fn ask_over(
     wire: &Wire,
     call: Call,
     deadline: Instant,
@@ -639,7 +639,7 @@ fn no_answer(node: NodeId, reason: String) -> Step {
     Step::OutcomeUnknown(unreachable(node, reason.clone()), reason)
 }
 
-pub(super) fn unreachable(node: NodeId, reason: String) -> ClientError {
+pub(crate) fn unreachable(node: NodeId, reason: String) -> ClientError {
     ClientError::Unreachable { total: 1, reasons: [(node, reason)].into() }
 }
 

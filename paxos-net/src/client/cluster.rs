@@ -11,6 +11,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use super::calls::{ALL_NODES_TIMEOUT, Boxed, FailedCall, ask_over, no_answer_in_time};
 use super::error::ClientError;
+use super::nodes::Nodes;
 use super::wire::Wire;
 use super::{Client, rejected, unexpected};
 use crate::wire::protocol::status::{HeartbeatPage, NodeStatus};
@@ -231,7 +232,7 @@ impl Client {
 
     /// The status of all nodes. Each node has at most 2 s to answer.
     pub async fn statuses(&self) -> BTreeMap<NodeId, Result<NodeStatus, ClientError>> {
-        let deadline = Instant::now() + self.timeout.min(ALL_NODES_TIMEOUT);
+        let deadline = self.all_nodes_deadline();
         let mut calls = JoinSet::new();
         for node in self.inner.nodes.addresses().into_keys() {
             let client = self.clone();
@@ -266,6 +267,16 @@ impl Client {
             Response::Heartbeats(page) => Ok(page),
             _ => Err(unexpected()),
         }
+    }
+
+    /// The nodes that this client knows, with their addresses.
+    pub(crate) fn nodes(&self) -> &Nodes {
+        &self.inner.nodes
+    }
+
+    /// The deadline for a call that goes to all nodes at once.
+    pub(crate) fn all_nodes_deadline(&self) -> Instant {
+        Instant::now() + self.timeout.min(ALL_NODES_TIMEOUT)
     }
 
     /// The membership that a node knows, and its longest round trip.
@@ -303,7 +314,7 @@ impl Client {
     }
 }
 
-pub(super) async fn status_over(wire: &Wire, deadline: Instant) -> Result<NodeStatus, ClientError> {
+pub(crate) async fn status_over(wire: &Wire, deadline: Instant) -> Result<NodeStatus, ClientError> {
     let (frozen, details) =
         tokio::join!(ask_over(wire, Call::Status, deadline), details_over(wire, deadline));
     let frozen = frozen_part(frozen?)?;
@@ -325,7 +336,7 @@ fn details_in(response: Response) -> Result<NodeStatus, ClientError> {
     }
 }
 
-pub(super) async fn members_over(
+pub(crate) async fn members_over(
     wire: &Wire,
     deadline: Instant,
 ) -> Result<MembersReport, ClientError> {

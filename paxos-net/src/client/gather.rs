@@ -6,7 +6,7 @@ use paxos_core::NodeId;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use super::calls::{ALL_NODES_TIMEOUT, Boxed, ask_over};
+use super::calls::{Boxed, ask_over};
 use super::cluster::{members_over, status_over};
 use super::error::ClientError;
 use super::health::{AnswersByNode, ClusterHealth, NodeAnswers, newest_members};
@@ -25,7 +25,7 @@ impl Client {
     /// The findings about the cluster, and the failures that it survives. This also asks members
     /// that the cluster file lacks. Each node has at most 2 s to answer.
     pub async fn health(&self) -> ClusterHealth {
-        let mut addresses = self.inner.nodes.addresses();
+        let mut addresses = self.nodes().addresses();
         let mut gathered = Gathered::default();
         gathered.ask(self, addresses.keys().copied().collect()).await;
         if let Some(MembersReport { from, membership, .. }) = newest_members(&gathered.answers) {
@@ -33,7 +33,7 @@ impl Client {
                 membership.members.iter().map(|(node, member)| (*node, member.address.clone()));
             let mut members: BTreeMap<_, _> = members.collect();
             if members.keys().any(|node| !addresses.contains_key(node)) {
-                self.inner.nodes.add_addresses(*from, &members);
+                self.nodes().add_addresses(*from, &members);
                 members.retain(|node, _| !addresses.contains_key(node));
                 gathered.ask(self, members.keys().copied().collect()).await;
                 addresses.extend(members);
@@ -45,7 +45,7 @@ impl Client {
 
 impl Gathered {
     fn ask(&mut self, client: &Client, nodes: Vec<NodeId>) -> Boxed<'_, ()> {
-        let deadline = Instant::now() + client.timeout.min(ALL_NODES_TIMEOUT);
+        let deadline = client.all_nodes_deadline();
         let mut calls = JoinSet::new();
         for node in nodes {
             let client = client.clone();

@@ -6,9 +6,9 @@ pub(crate) mod backup;
 pub(crate) mod basis;
 mod call_limit;
 mod call_table;
-mod calls;
+pub(crate) mod calls;
 pub(crate) mod client_of;
-mod cluster;
+pub(crate) mod cluster;
 mod cluster_file;
 pub(crate) mod cluster_search;
 pub(crate) mod cluster_status;
@@ -41,7 +41,7 @@ mod tests;
 pub(crate) mod typed;
 pub(crate) mod watcher;
 mod window;
-mod wire;
+pub(crate) mod wire;
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -654,7 +654,7 @@ fn error_of_keyed_call(error: ClientError) -> ClientError {
     }
 }
 
-fn unexpected() -> ClientError {
+pub(crate) fn unexpected() -> ClientError {
     ClientError::Undecodable("the response does not fit the request".to_owned())
 }
 

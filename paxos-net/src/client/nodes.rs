@@ -186,7 +186,7 @@ impl Nodes {
     }
 
     /// Adds addresses that a node has sent.
-    pub(super) fn add_addresses(&self, from: Slot, received: &BTreeMap<NodeId, String>) {
+    pub(crate) fn add_addresses(&self, from: Slot, received: &BTreeMap<NodeId, String>) {
         let mut known = self.known.lock();
         for (node, address) in received {
             known.entry(*node).or_insert_with(|| address.clone());
@@ -213,7 +213,7 @@ impl Nodes {
 
     /// Applies the latest addresses that a node has sent. Nodes that are not in the list were
     /// removed.
-    pub(super) fn apply_addresses(&self) {
+    pub(crate) fn apply_addresses(&self) {
         let (from, addresses) = {
             let mut latest = self.dialer.latest_addresses.lock();
             let Some(addresses) = latest.1.take() else { return };

@@ -55,8 +55,8 @@ impl ClusterObserver {
     /// does not answer within 500 ms or four round trips.
     pub async fn observe(&mut self) -> ClusterStatus {
         // A client that is pinned to a node would learn of new members only in a call.
-        self.client.inner.nodes.apply_addresses();
-        let addresses = self.client.inner.nodes.addresses();
+        self.client.nodes().apply_addresses();
+        let addresses = self.client.nodes().addresses();
         let mut asked = JoinSet::new();
         for number in addresses.keys().copied() {
             let client = self.client.clone();
@@ -119,7 +119,7 @@ impl ObservedNode {
         }
         match timeout(wait, self.dial.join_next()).await {
             Ok(Some(Ok(dialed))) => dialed,
-            _ => Err(unreachable(number, client.inner.nodes.silence_of(number).to_string())),
+            _ => Err(unreachable(number, client.nodes().silence_of(number).to_string())),
         }
     }
 
