@@ -3,19 +3,13 @@
 pub use crate::client::backup::{LogConnection, add_member_addresses, forget_backups};
 pub use crate::client::basis::SharedBasis;
 pub use crate::client::cluster_search::{ClusterSearch, SeveralClusters};
-pub use crate::client::cluster_status::{ClusterStatus, NodeView, ObservedChange};
 pub use crate::client::discovery::{
     Discovery, FoundMember, PeerAnswer, PeerAnswers, describe_silence,
 };
 pub use crate::client::drops::read_failure;
 pub use crate::client::error::is_timeout;
-pub use crate::client::failover::Failover;
 pub use crate::client::founding::{SendOrderError, send_order};
-pub use crate::client::health::backups::{BACKUP_LAG_MAX, CLOCK_TOLERANCE};
-pub use crate::client::health::has_small_mtu;
-pub use crate::client::health::survival::{StopRisk, shortfall_of_running};
 pub use crate::client::local::LocalNode;
-pub use crate::client::observer::ClusterObserver;
 pub use crate::client::pace::measured_timeout;
 pub use crate::client::rejoin::RejoinPlan;
 pub use crate::client::typed::execute_keyed;
@@ -42,6 +36,12 @@ pub use crate::pki::secret::derive_authority;
 pub use crate::pki::secret_authority::SecretAuthority;
 pub use crate::pki::validity::{ExpiryWarning, Validity};
 pub use crate::pki::variables::VARIABLE_NAMES;
+pub use crate::status::cluster_status::{ClusterStatus, NodeView, ObservedChange};
+pub use crate::status::failover::Failover;
+pub use crate::status::health::backups::{BACKUP_LAG_MAX, CLOCK_TOLERANCE};
+pub use crate::status::health::has_small_mtu;
+pub use crate::status::health::survival::{StopRisk, shortfall_of_running};
+pub use crate::status::observer::ClusterObserver;
 pub use crate::transport::busy_port::retry_while_in_use;
 pub use crate::transport::dial::DialError;
 pub use crate::transport::https::{HttpsCertificate, HttpsClient};

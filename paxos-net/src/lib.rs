@@ -57,6 +57,7 @@
 //!
 //! | folder | topic |
 //! |---|---|
+//! | `status/` | combines the answers of all nodes into the status of their cluster |
 //! | `client/` | the client library |
 //! | `endpoint/` | a node dials its peers, and accepts peers and clients |
 //! | `transport/` | sockets, TLS and limits |
@@ -79,13 +80,13 @@ mod endpoint;
 pub mod internal;
 mod legacy;
 mod pki;
+mod status;
 mod transport;
 mod wire;
 
 pub use crate::client::client_of::ClientOf;
 pub use crate::client::error::ClientError;
 pub use crate::client::event_stream::{EventOf, EventStream, WatchError};
-pub use crate::client::health::ClusterHealth;
 pub use crate::client::lease::LeaseStatus;
 pub use crate::client::peer_access::PeerAccess;
 pub use crate::client::read::{Read, ReadSource};
@@ -95,6 +96,7 @@ pub use crate::pki::certs::CertsError;
 pub use crate::pki::credentials::{Credentials, CredentialsError};
 pub use crate::pki::secret::ClusterSecret;
 pub use crate::pki::variables::{VariableError, Variables};
+pub use crate::status::health::ClusterHealth;
 pub use crate::transport::congestion::CongestionControl;
 pub use crate::transport::network::Network;
 pub use crate::wire::finding::{HealthFinding, Severity, Symptom};

@@ -139,8 +139,8 @@ fn code_that_runs_in_virtual_time_depends_on_no_real_clock_or_randomness() {
         "transport/round_trips.rs",
         // Certificates are new in each run. They and the date in a status have fixed lengths.
         "runtime/status.rs",
-        "client/cluster_status.rs",
-        "client/health/node.rs",
+        "status/cluster_status.rs",
+        "status/health/node.rs",
         "pki/authority.rs",
         "pki/secret_authority.rs",
         "transport/tls.rs",

@@ -6,12 +6,12 @@ use paxos_core::NodeId;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use super::calls::{Boxed, ask_over};
-use super::cluster::{members_over, status_over};
-use super::error::ClientError;
 use super::health::{AnswersByNode, ClusterHealth, NodeAnswers, newest_members};
-use super::wire::Wire;
-use super::{Client, unexpected};
+use crate::client::calls::{Boxed, ask_over};
+use crate::client::cluster::{members_over, status_over};
+use crate::client::error::ClientError;
+use crate::client::wire::Wire;
+use crate::client::{Client, unexpected};
 use crate::wire::protocol::{Call, ChangeRecord, MembersReport, Response};
 
 /// What the nodes have answered so far.

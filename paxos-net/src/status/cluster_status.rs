@@ -7,8 +7,8 @@ use paxos_core::internal::{ElectionPhase, printable};
 use paxos_core::{Ballot, DetectorChoice, ElectionPolicy, MemberRole, NodeId, RoleKind, Slot};
 use serde::Serialize;
 
-use super::error::ClientError;
 use super::failover::Failover;
+use crate::client::error::ClientError;
 use crate::wire::drops::DroppedCommands;
 use crate::wire::finding::HealthFinding;
 use crate::wire::protocol::status::{NetworkDetails, NodeFacts, NodeStatus, Versions};

@@ -7,13 +7,13 @@ use paxos_core::{Ballot, NodeId};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 
-use super::Client;
-use super::calls::{ALL_NODES_TIMEOUT, unreachable};
 use super::cluster_status::{CHANGES_SHOWN, ClusterStatus};
-use super::error::ClientError;
 use super::gather::{answers_over, changes_over};
 use super::health::{ClusterHealth, NodeAnswers};
-use super::wire::Wire;
+use crate::client::Client;
+use crate::client::calls::{ALL_NODES_TIMEOUT, unreachable};
+use crate::client::error::ClientError;
+use crate::client::wire::Wire;
 use crate::wire::protocol::ChangeRecord;
 
 /// Time limit for the answer of a node, or four round trips if that is longer. An observation also

@@ -12,7 +12,7 @@ use paxos_core::internal::{MAX_LAG, Shortfall};
 use paxos_core::{Membership, NodeId, RoleKind};
 
 use super::cluster_status::{ClusterStatus, NodeState};
-use super::error::ClientError;
+use crate::client::error::ClientError;
 use crate::transport::dial::DialError;
 use crate::wire::drops::{DroppedCommand, DroppedCommands};
 use crate::wire::finding::{HealthFinding, Severity, Symptom};
@@ -23,7 +23,7 @@ use crate::wire::protocol::{ChangeRecord, LinkReport, MembersReport, Unavailable
 const DROP_REPORTED_MS: u64 = 24 * 3600 * 1000;
 
 /// What the nodes of a cluster report, and what follows from it. See
-/// [`Client::health`](super::Client::health).
+/// [`Client::health`](crate::client::Client::health).
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct ClusterHealth {
