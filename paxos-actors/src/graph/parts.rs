@@ -11,7 +11,7 @@ use super::recovery::Run;
 use crate::config::gateway_options::GatewayOptions;
 use crate::config::settings::TimerMode;
 use crate::runtime::admission::QueueLimits;
-use crate::runtime::router::NodeSetup;
+use crate::runtime::router::RunSetup;
 
 pub(super) fn acceptor(config: &GraphConfig, run: &Run, now: Time) -> Acceptor {
     roles(config, run).acceptor(AcceptorOptions::default(), &run.recovered, run.lease, now)
@@ -74,8 +74,8 @@ pub(super) fn gateway_options(config: &GraphConfig) -> GatewayOptions {
     GatewayOptions { leader_timeout, ..config.cluster.gateway.clone() }
 }
 
-pub(super) fn setup(config: &GraphConfig, started: Time) -> NodeSetup {
-    NodeSetup {
+pub(super) fn setup(config: &GraphConfig, started: Time) -> RunSetup {
+    RunSetup {
         address: config.address.clone(),
         network: network_details(config),
         held_version: config.settings.hold_upgrade.then_some(config.service.version),

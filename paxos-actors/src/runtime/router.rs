@@ -68,12 +68,12 @@ pub struct Router {
     pub(crate) backups: KnownBackups,
     /// See [`Acceptor::silent_until`](paxos_core::Acceptor::silent_until).
     pub(crate) silent_until: Time,
-    pub(crate) setup: NodeSetup,
+    pub(crate) setup: RunSetup,
 }
 
 /// The parts of the status that stay the same during a run.
 #[derive(Default)]
-pub(crate) struct NodeSetup {
+pub(crate) struct RunSetup {
     /// Where clients reach the node.
     pub(crate) address: String,
     /// Its settings, without measurements.

@@ -210,7 +210,7 @@ fn the_architecture_page_lists_the_state_in_the_router() {
     let listed = page.split("\n## ").find(|section| section.starts_with("Shared state")).unwrap();
     let router = read("paxos-actors/src/runtime/router.rs");
     let fields = router.split("pub struct Router {").nth(1).unwrap().split('}').next().unwrap();
-    let constant = ["NodeId", "u64", "Observer", "ActorAddresses", "Time", "NodeSetup"];
+    let constant = ["NodeId", "u64", "Observer", "ActorAddresses", "Time", "RunSetup"];
     for (_, field_type) in fields.lines().filter_map(|line| code(line).split_once(": ")) {
         let name = field_type.trim_end_matches([',', '>']).rsplit('<').next().unwrap();
         assert!(constant.contains(&name) || listed.contains(&format!("`{name}`")), "{name}");
