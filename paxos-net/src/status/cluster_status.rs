@@ -113,7 +113,7 @@ pub struct NodeView {
     pub priority: Option<u8>,
     /// For how long it still gives no vote in an election after its start, in milliseconds.
     pub elects_after_ms: Option<u64>,
-    /// The fields that need no conversion.
+    #[allow(missing_docs, reason = "with a comment, utoipa wraps these fields in `oneOf`")]
     #[serde(flatten)]
     #[cfg_attr(feature = "openapi", schema(inline))]
     pub facts: NodeFacts,
