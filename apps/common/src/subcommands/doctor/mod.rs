@@ -240,11 +240,12 @@ impl DoctorCommand {
 
 impl Answers {
     fn survey(&self) -> Option<ClusterSurvey> {
-        Some(ClusterSurvey {
-            membership: self.membership.clone()?,
-            nodes: self.health.answered().map(|status| (status.node, status.clone())).collect(),
-            changes: self.health.changes.clone(),
-        })
+        let membership = self.membership.clone()?;
+        // A removed node may still answer, and its settings no longer matter.
+        let members =
+            self.health.answered().filter(|status| membership.members.contains_key(&status.node));
+        let nodes = members.map(|status| (status.node, status.clone())).collect();
+        Some(ClusterSurvey { nodes, changes: self.health.changes.clone(), membership })
     }
 }
 
