@@ -38,8 +38,12 @@ fn no_type_has_a_twin() {
 
 #[test]
 fn the_roles_the_gateway_and_the_client_name_no_release() {
-    let folders =
-        ["paxos-core/src/roles", "paxos-actors/src/actors/gateway", "paxos-net/src/client"];
+    let folders = [
+        "paxos-core/src/roles",
+        "paxos-actors/src/actors/gateway",
+        "paxos-net/src/client",
+        "paxos-net/src/status",
+    ];
     let marks = ["0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0", "FrameworkVersion::V"];
     let mut found = Vec::new();
     for path in folders.iter().flat_map(|folder| rust_files(&root().join(folder))) {
