@@ -1,4 +1,4 @@
-//! Sends a call, and retries it after losses, refusals and leader changes.
+//! Sends a call, and repeats it as [`Retries`] decides.
 //!
 //! Invariant: a connection has at most one copy of a call without a response. A live node answers
 //! every call, at the latest when the timeout in its request expires.
@@ -21,23 +21,15 @@ use super::call_table::SentCall;
 use super::delays::within_moving;
 use super::error::{ClientError, NoResponse};
 use super::losses::Losses;
-use super::window::{Window, is_large};
+use super::retries::{CallResult, FailedCall, Moment, Next, Observed, Retries, Step};
+use super::window::{Share, Window, is_large};
 use super::wire::{RequestPermit, Wire};
 use super::{Client, rejected, unexpected};
 use crate::transport::dial::DialError;
-use crate::wire::protocol::{Call, ClientResponse, Refused, Response, Unavailable};
+use crate::wire::protocol::{Call, ClientResponse, Refused, Response};
 
 /// Time limit for a call to all nodes. See [`Client::answer_deadline`] for distant ones.
 pub(crate) const ALL_NODES_TIMEOUT: Duration = Duration::from_secs(2);
-/// The delay before the first retry. It doubles with each further retry.
-const RETRY_DELAY_MIN: Duration = Duration::from_millis(5);
-/// The minimum delay after a node was busy, for each byte of the call. Without it, clients would
-/// send the same large calls again and again.
-const BUSY_DELAY_PER_BYTE: Duration = Duration::from_micros(1);
-/// The upper limit of that delay.
-const BUSY_DELAY_MAX: Duration = Duration::from_secs(10);
-/// The maximum delay between two retries, except for large calls to a busy node.
-pub(super) const RETRY_DELAY_MAX: Duration = Duration::from_millis(200);
 /// The node gets a deadline that is this much earlier than that of the client, so that its error
 /// arrives in time. At least two round trips.
 const ANSWER_MARGIN: Duration = Duration::from_millis(250);
@@ -49,25 +41,10 @@ const ATTEMPT_MIN: Duration = Duration::from_secs(1);
 const GUARD_TIME: Duration = Duration::from_secs(2);
 /// The longest time that one node has for an attempt.
 const ATTEMPT_MAX: Duration = Duration::from_secs(30);
-/// No retry begins with less time left than this, or than one round trip.
-const RETRY_TIME_MIN: Duration = Duration::from_millis(250);
-
-const KEY_TOO_OLD: &str = "the lifetime of the key is nearly over, and a later repeat runs again";
 
 /// A boxed future is compiled in this crate, any other one in every program that awaits it. That
 /// would take 10 s for each program.
 pub(crate) type Boxed<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
-
-/// A call that failed.
-pub(super) struct FailedCall {
-    /// The error.
-    pub(super) error: ClientError,
-    /// Why it may have had an effect nevertheless, if so.
-    pub(super) doubt: Option<String>,
-}
-
-/// The response to a call, and why an earlier attempt may have had an effect.
-pub(super) type CallResult = Result<(Response, Option<String>), FailedCall>;
 
 /// An attempt that waits for its response.
 struct Attempt {
@@ -76,33 +53,12 @@ struct Attempt {
     began: Instant,
 }
 
-/// The result of one attempt.
-enum Step {
-    /// The call is complete.
-    Answered(Response),
-    /// It had no effect, and a retry cannot succeed.
-    Failed(ClientError),
-    /// It had no effect, and a retry may succeed.
-    Refused(ClientError),
-    /// It may have had an effect, for the given reason.
-    OutcomeUnknown(ClientError, String),
-    /// It was not sent.
-    NotSent,
-    /// The node did not open a session with the hello, and must be asked for one.
-    NotOpened,
-}
-
 /// What the attempts of one call share.
 #[derive(Default)]
 struct Attempts {
     /// The copies at nodes that fell silent. If such a node recovers, its copy is awaited again.
     suspended: Vec<(Arc<Wire>, SentCall)>,
-    /// The round trip to the node of the last attempt.
-    round_trip: Duration,
-    /// When the last attempt was sent.
-    began: Option<Instant>,
-    /// How long the last attempt waited for its response.
-    took: Duration,
+    observed: Observed,
     losses: Losses,
 }
 
@@ -175,89 +131,60 @@ impl Client {
         deadline: Instant,
         mut first: Option<Attempt>,
     ) -> CallResult {
+        let limit = || self.limit(call, deadline);
         let mut share = None;
         if let Some(window) = self.inner.windows.of(call) {
-            let limit = || self.limit(call, deadline);
             let entered = Box::pin(window.enter(call.payload_size(), limit));
             share =
                 Some(entered.await.ok_or(FailedCall { error: ClientError::Busy, doubt: None })?);
         }
+        let moment = || Moment {
+            now: Instant::now(),
+            limit: limit(),
+            is_closed: self.inner.closed.load(Ordering::Relaxed),
+        };
         let mut attempts = Attempts::default();
-        let mut error = ClientError::Unavailable(Unavailable::default());
-        let mut doubt = None;
-        let mut pause = RETRY_DELAY_MIN;
-        // The start of the first attempt that may have run a command with a key.
-        let mut key_sent = None;
-        while first.is_some() || Instant::now() < self.limit(call, deadline) {
-            if first.is_none() && self.inner.closed.load(Ordering::Relaxed) {
-                return Err(FailedCall { error: ClientError::Closed, doubt });
-            }
-            let mut attempt_deadline = deadline;
-            if let Some(first_sent) = key_sent {
-                match Box::pin(self.deadline_within_lifetime(first_sent, deadline)).await {
-                    Some(within) => attempt_deadline = within,
-                    None if Instant::now() >= self.extended(deadline) => break,
-                    None => return Err(FailedCall { error, doubt: Some(KEY_TOO_OLD.to_owned()) }),
+        let mut retries = Retries::new(call, deadline, self.ends_when_busy(call));
+        let mut next = if first.is_some() { Next::Send } else { retries.on_due(moment()) };
+        loop {
+            next = match next {
+                Next::Send => {
+                    let deadline = retries.attempt_deadline();
+                    let step = match first.take() {
+                        Some(first) => self.finish(call, deadline, first, &mut attempts).await,
+                        None => self.ask_once(call, deadline, &mut attempts).await,
+                    };
+                    if matches!(step, Step::Answered(_)) {
+                        self.record_answer(call, share.take(), attempts.observed);
+                    } else {
+                        attempts.observed.has_two_losses = attempts.losses.review();
+                    }
+                    retries.on_step(moment(), step, attempts.observed)
                 }
-            }
-            let step = match first.take() {
-                Some(first) => self.finish(call, deadline, first, &mut attempts).await,
-                None => self.ask_once(call, attempt_deadline, &mut attempts).await,
+                Next::SendAgainAt(due) => {
+                    sleep_until(due).await;
+                    retries.on_due(moment())
+                }
+                Next::AskLifetime => {
+                    let asked = timeout_at(self.extended(deadline), Box::pin(self.key_lifetime()));
+                    let lifetime = asked.await.ok().flatten();
+                    retries.on_lifetime(Instant::now(), lifetime, self.extended(deadline))
+                }
+                Next::Inquire => {
+                    let result = self.inquire(&mut attempts.losses, &limit).await;
+                    retries.on_inquiry(moment(), result)
+                }
+                Next::Return(result) => return result,
             };
-            match step {
-                Step::Answered(response) => {
-                    if let Some(share) = share {
-                        share.answered(attempts.took, self.round_trip());
-                    } else if matches!(call, Call::Operate(_)) {
-                        self.record_commit(attempts.took, attempts.round_trip);
-                    }
-                    return Ok((response, doubt));
-                }
-                // Only the time for this attempt has ended.
-                Step::Failed(ClientError::Unreachable { .. }) if attempt_deadline < deadline => {}
-                Step::Failed(error) => return Err(FailedCall { error, doubt }),
-                Step::NotOpened => continue,
-                Step::Refused(ClientError::Busy)
-                    if doubt.is_none() && self.ends_when_busy(call) =>
-                {
-                    return Err(FailedCall { error: ClientError::Busy, doubt });
-                }
-                Step::Refused(why) => {
-                    if matches!(why, ClientError::Busy) {
-                        pause = pause.max(busy_delay(call, attempts.took));
-                    }
-                    error = why;
-                }
-                Step::OutcomeUnknown(why, reason) => {
-                    // An error that describes the quorum is more useful than a timeout of another
-                    // node.
-                    if !matches!(&error, ClientError::Unavailable(why) if why.total > 0) {
-                        error = why;
-                    }
-                    doubt = Some(reason);
-                    if matches!(call, Call::Operate(Operation::RunOnce { .. })) {
-                        key_sent.get_or_insert(attempts.began.unwrap_or_else(Instant::now));
-                    }
-                }
-                Step::NotSent => {}
-            }
-            let limit = || self.limit(call, deadline);
-            if let Some(pair) = attempts.losses.open_pair()
-                && let Err(error) = self.inquire(pair, &mut attempts.losses, &limit).await
-            {
-                return Err(FailedCall { doubt: Some(error.to_string()), error });
-            }
-            // There is no time for another answer, and a further attempt could only make the
-            // outcome more uncertain.
-            let deadline = self.limit(call, deadline);
-            let needed = if is_large(call) { attempts.took } else { attempts.round_trip };
-            if time_until(deadline) < RETRY_TIME_MIN.max(needed) {
-                break;
-            }
-            sleep_until(deadline.min(Instant::now() + pause)).await;
-            pause = (pause * 2).min(RETRY_DELAY_MAX);
         }
-        Err(FailedCall { error, doubt })
+    }
+
+    fn record_answer(&self, call: &Call, share: Option<Share<'_>>, observed: Observed) {
+        if let Some(share) = share {
+            share.answered(observed.took, self.round_trip());
+        } else if matches!(call, Call::Operate(_)) {
+            self.record_commit(observed.took, observed.round_trip);
+        }
     }
 
     /// Sends a call without an effect, and does not repeat it.
@@ -324,10 +251,10 @@ impl Client {
         let wire = permit.wire();
         let node = wire.welcome().node;
         let limit = || self.limit(call, deadline);
-        attempts.began = Some(began);
+        attempts.observed.began = Some(began);
         let answer = within_moving(limit, self.response_unless_silent(call, &mut sent)).await;
-        attempts.took = began.elapsed();
-        attempts.round_trip = wire.round_trip();
+        attempts.observed.took = began.elapsed();
+        attempts.observed.round_trip = wire.round_trip();
         match answer {
             Some(Some(Ok(ClientResponse {
                 response: Response::Unknown { why },
@@ -641,13 +568,6 @@ fn no_answer(node: NodeId, reason: String) -> Step {
 
 pub(crate) fn unreachable(node: NodeId, reason: String) -> ClientError {
     ClientError::Unreachable { total: 1, reasons: [(node, reason)].into() }
-}
-
-/// The delay after a node was busy. A refused large call has used the link for `took`, and now
-/// leaves it to the accepted ones.
-fn busy_delay(call: &Call, took: Duration) -> Duration {
-    let by_link = if is_large(call) { 4 * took } else { Duration::ZERO };
-    by_link.max(BUSY_DELAY_PER_BYTE * call.payload_size() as u32).min(BUSY_DELAY_MAX)
 }
 
 /// How long one node has for a call: half of the time that is `left`, so that another node can be

@@ -9,9 +9,10 @@ use paxos_core::{Membership, NodeId, Slot};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::calls::{ALL_NODES_TIMEOUT, Boxed, FailedCall, ask_over, no_answer_in_time};
+use super::calls::{ALL_NODES_TIMEOUT, Boxed, ask_over, no_answer_in_time};
 use super::error::ClientError;
 use super::nodes::Nodes;
+use super::retries::FailedCall;
 use super::wire::Wire;
 use super::{Client, rejected, unexpected};
 use crate::wire::protocol::status::{HeartbeatPage, NodeStatus};

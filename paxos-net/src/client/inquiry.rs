@@ -14,11 +14,12 @@ use paxos_core::{NodeId, Slot};
 use tokio::time::{Instant, sleep};
 
 use super::Client;
-use super::calls::{ALL_NODES_TIMEOUT, Boxed, RETRY_DELAY_MAX};
+use super::calls::{ALL_NODES_TIMEOUT, Boxed};
 use super::cluster::details_over;
 use super::delays::within_moving;
 use super::error::ClientError;
 use super::losses::{Losses, LostCopy};
+use super::retries::RETRY_DELAY_MAX;
 use crate::transport::dial::DialError;
 
 const SILENT: &str = "it fell silent with this call, which may have ended it and another node, so \
@@ -61,11 +62,11 @@ impl Client {
     /// If both were deaths without another cause, or if the `limit` comes first.
     pub(super) fn inquire<'a>(
         &'a self,
-        [first, second]: [LostCopy; 2],
         losses: &'a mut Losses,
         limit: &'a (dyn Fn() -> Instant + Sync),
     ) -> Boxed<'a, Result<(), ClientError>> {
         Box::pin(async move {
+            let Some([first, second]) = losses.pair() else { return Ok(()) };
             let both = async {
                 tokio::try_join!(
                     biased;

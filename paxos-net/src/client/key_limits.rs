@@ -1,13 +1,13 @@
-//! Reads and changes the limits on idempotency keys, and keeps repeats within them.
+//! Reads and changes the limits on idempotency keys.
 
 use std::time::Duration;
 
 use paxos_core::{KeyLimits, KeyLimitsChange, KeyUsage, Membership};
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::sleep;
 
 use super::Client;
-use super::calls::RETRY_DELAY_MAX;
 use super::error::ClientError;
+use super::retries::RETRY_DELAY_MAX;
 use super::setting::ReplicatedSetting;
 use crate::wire::protocol::Call;
 use crate::wire::protocol::status::NodeStatus;
@@ -31,28 +31,8 @@ impl Client {
         self.call_setting(Some(change)).await
     }
 
-    /// The deadline for another attempt of a command with a key, which may have run since
-    /// `first_sent`. `None` if the key may expire first: the command would then run twice.
-    ///
-    /// Within the shortest possible lifetime, the cluster need not be asked for its own.
-    pub(super) async fn deadline_within_lifetime(
-        &self,
-        first_sent: Instant,
-        deadline: Instant,
-    ) -> Option<Instant> {
-        // The last tenth is a margin for the way to the log, and the one before for an attempt.
-        let within = |lifetime: Duration| {
-            let has_time = first_sent.elapsed() < lifetime / 10 * 8;
-            has_time.then(|| deadline.min(first_sent + lifetime / 10 * 9))
-        };
-        if let Some(deadline) = within(*KeyLimits::LIFETIMES.start()) {
-            return Some(deadline);
-        }
-        within(timeout_at(self.extended(deadline), self.key_lifetime()).await.ok()??)
-    }
-
-    /// Asks until the cluster answers; `None` if it never will.
-    async fn key_lifetime(&self) -> Option<Duration> {
+    /// How long the cluster keeps a key. Asks until it answers; `None` if it never will.
+    pub(super) async fn key_lifetime(&self) -> Option<Duration> {
         loop {
             match self.key_usage().await {
                 Ok(usage) => return Some(usage.limits.lifetime),

@@ -74,17 +74,22 @@ impl Losses {
         }
     }
 
-    /// Call it after each attempt. Forgets the losses that are refuted by now, and returns the
-    /// others if they are two.
-    pub(super) fn open_pair(&mut self) -> Option<[LostCopy; 2]> {
+    /// Call it after each attempt. Forgets the losses that are refuted by now, and returns whether
+    /// two remain.
+    pub(super) fn review(&mut self) -> bool {
         if self.take_receipt() {
             self.open.clear();
         }
         self.open.retain(|loss| !loss.is_refuted());
+        self.open.len() >= 2
+    }
+
+    /// The losses, if they are two.
+    pub(super) fn pair(&self) -> Option<[LostCopy; 2]> {
         self.open.first_chunk().cloned()
     }
 
-    /// Forgets one loss of [`Losses::open_pair`].
+    /// Forgets one loss of [`Losses::pair`].
     pub(super) fn dismiss(&mut self, index: usize) {
         self.open.remove(index);
     }

@@ -29,6 +29,7 @@ mod pool;
 pub(crate) mod read;
 pub(crate) mod rejoin;
 mod renewal;
+mod retries;
 mod sessions;
 mod setting;
 #[cfg(test)]
@@ -64,12 +65,13 @@ use crate::wire::codec::{Codec, Protocol};
 use crate::wire::protocol::{Call, Refused, Response};
 
 use self::basis::SharedBasis;
-use self::calls::{FailedCall, check_size, reply_of};
+use self::calls::{check_size, reply_of};
 pub use self::error::ClientError;
 use self::inquiry::Sightings;
 pub use self::local::LocalNode;
 use self::nodes::Nodes;
 pub use self::read::{Read, ReadSource};
+use self::retries::FailedCall;
 use self::sessions::{Session, SessionPermit, SessionPool};
 use self::window::Windows;
 use self::wire::{Dialer, Wire};

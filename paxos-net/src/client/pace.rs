@@ -9,7 +9,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::Client;
-use super::calls::{CallResult, FailedCall};
+use super::retries::{CallResult, FailedCall};
 use crate::wire::protocol::Call;
 
 impl Client {

@@ -9,8 +9,8 @@ use paxos_core::{Encoding, Event, Position, Slot, TopicFilter};
 use serde::de::DeserializeOwned;
 use tokio::time::{Instant, sleep};
 
-use super::calls::FailedCall;
 use super::error::ClientError;
+use super::retries::FailedCall;
 use super::typed::undecodable;
 use super::{Client, unexpected};
 use crate::wire::protocol::client::check_topics;
