@@ -46,6 +46,9 @@ const ATTEMPT_MAX: Duration = Duration::from_secs(30);
 /// would take 10 s for each program.
 pub(crate) type Boxed<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
+/// Returns when a wait ends. With an adaptive timeout, that time can move during the wait.
+pub(super) type MovingLimit<'a> = &'a (dyn Fn() -> Instant + Sync);
+
 /// An attempt that waits for its response.
 struct Attempt {
     sent: SentCall,
@@ -144,15 +147,15 @@ impl Client {
             is_closed: self.inner.closed.load(Ordering::Relaxed),
         };
         let mut attempts = Attempts::default();
-        let mut retries = Retries::new(call, deadline, self.ends_when_busy(call));
+        let mut retries = Retries::new(call, self.ends_when_busy(call));
         let mut next = if first.is_some() { Next::Send } else { retries.on_due(moment()) };
         loop {
             next = match next {
                 Next::Send => {
-                    let deadline = retries.attempt_deadline();
+                    let limit = || retries.attempt_limit(limit());
                     let step = match first.take() {
-                        Some(first) => self.finish(call, deadline, first, &mut attempts).await,
-                        None => self.ask_once(call, deadline, &mut attempts).await,
+                        Some(first) => self.finish(call, &limit, first, &mut attempts).await,
+                        None => self.ask_once(call, deadline, &limit, &mut attempts).await,
                     };
                     if matches!(step, Step::Answered(_)) {
                         self.record_answer(call, share.take(), attempts.observed);
@@ -190,7 +193,9 @@ impl Client {
     /// Sends a call without an effect, and does not repeat it.
     pub(super) fn try_once<'a>(&'a self, call: &'a Call) -> Boxed<'a, Result<(), ClientError>> {
         Box::pin(async move {
-            match self.ask_once(call, self.deadline(), &mut Attempts::default()).await {
+            let deadline = self.deadline();
+            let limit = || self.limit(call, deadline);
+            match self.ask_once(call, deadline, &limit, &mut Attempts::default()).await {
                 Step::Answered(_) => Ok(()),
                 Step::Failed(error) | Step::Refused(error) | Step::OutcomeUnknown(error, _) => {
                     Err(error)
@@ -200,18 +205,23 @@ impl Client {
         })
     }
 
-    async fn ask_once(&self, call: &Call, deadline: Instant, attempts: &mut Attempts) -> Step {
+    async fn ask_once(
+        &self,
+        call: &Call,
+        deadline: Instant,
+        limit: MovingLimit<'_>,
+        attempts: &mut Attempts,
+    ) -> Step {
         let entered = Instant::now();
         let wire = match self.inner.nodes.current_wire() {
             Some(wire) => wire,
             // This future is large and rarely needed. Boxing it saves memory in every call.
-            None => match Box::pin(self.find_wire(call, deadline)).await {
+            None => match Box::pin(self.find_wire(call, deadline, limit)).await {
                 Ok(wire) => wire,
                 Err(error) => return Step::Failed(error),
             },
         };
-        let patience =
-            attempt_time(call, time_until(self.limit(call, deadline)), self.round_trip());
+        let patience = attempt_time(call, time_until(limit()), self.round_trip());
         let Some(permit) = wire.reserve(patience).await else {
             return Step::Refused(ClientError::Busy);
         };
@@ -219,16 +229,16 @@ impl Client {
         // A node that has vanished already must not count as a second death.
         if !attempts.losses.is_empty()
             && wire.opened() <= entered
-            && !Box::pin(self.answers_ping(wire, self.limit(call, deadline))).await
+            && !Box::pin(self.answers_ping(wire, limit())).await
         {
             return Step::NotSent;
         }
         let began = Instant::now();
-        let left = self.limit(call, deadline).saturating_duration_since(began);
+        let left = limit().saturating_duration_since(began);
         match attempts.resume(wire).map_or_else(|| self.send(wire, call, left), Ok) {
             Ok(sent) => {
                 attempts.losses.ask_for_receipt(call, wire);
-                self.finish(call, deadline, Attempt { sent, permit, began }, attempts).await
+                self.finish(call, limit, Attempt { sent, permit, began }, attempts).await
             }
             Err(error) => without_response(wire.welcome().node, call, error),
         }
@@ -243,14 +253,13 @@ impl Client {
     async fn finish(
         &self,
         call: &Call,
-        deadline: Instant,
+        limit: MovingLimit<'_>,
         attempt: Attempt,
         attempts: &mut Attempts,
     ) -> Step {
         let Attempt { mut sent, permit, began } = attempt;
         let wire = permit.wire();
         let node = wire.welcome().node;
-        let limit = || self.limit(call, deadline);
         attempts.observed.began = Some(began);
         let answer = within_moving(limit, self.response_unless_silent(call, &mut sent)).await;
         attempts.observed.took = began.elapsed();
@@ -298,10 +307,15 @@ impl Client {
         }
     }
 
-    async fn find_wire(&self, call: &Call, deadline: Instant) -> Result<Arc<Wire>, ClientError> {
+    async fn find_wire(
+        &self,
+        call: &Call,
+        deadline: Instant,
+        limit: MovingLimit<'_>,
+    ) -> Result<Arc<Wire>, ClientError> {
         let allowed = attempt_time(call, time_until(deadline), self.round_trip());
         let early_open = opens_session(call).then(|| node_timeout(allowed, Duration::ZERO));
-        self.inner.nodes.find_wire(|| self.limit(call, deadline), early_open).await
+        self.inner.nodes.find_wire(limit, early_open).await
     }
 
     fn send(&self, wire: &Wire, call: &Call, left: Duration) -> Result<SentCall, NoResponse> {

@@ -14,7 +14,7 @@ use paxos_core::{NodeId, Slot};
 use tokio::time::{Instant, sleep};
 
 use super::Client;
-use super::calls::{ALL_NODES_TIMEOUT, Boxed};
+use super::calls::{ALL_NODES_TIMEOUT, Boxed, MovingLimit};
 use super::cluster::details_over;
 use super::delays::within_moving;
 use super::error::ClientError;
@@ -63,7 +63,7 @@ impl Client {
     pub(super) fn inquire<'a>(
         &'a self,
         losses: &'a mut Losses,
-        limit: &'a (dyn Fn() -> Instant + Sync),
+        limit: MovingLimit<'a>,
     ) -> Boxed<'a, Result<(), ClientError>> {
         Box::pin(async move {
             let Some([first, second]) = losses.pair() else { return Ok(()) };

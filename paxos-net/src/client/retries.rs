@@ -36,7 +36,6 @@ const KEY_TOO_OLD: &str = "the lifetime of the key is nearly over, and a later r
 #[derive(Clone)]
 pub(super) struct Retries<'a> {
     call: &'a Call,
-    deadline: Instant,
     /// Whether the caller prefers [`ClientError::Busy`] to a wait.
     ends_when_busy: bool,
     /// The error if no further attempt is made.
@@ -56,7 +55,7 @@ pub(super) struct Retries<'a> {
 /// What a call does next.
 #[derive(Debug)]
 pub(super) enum Next {
-    /// Make an attempt that ends by [`Retries::attempt_deadline`]. Then call [`Retries::on_step`].
+    /// Make an attempt that ends by [`Retries::attempt_limit`]. Then call [`Retries::on_step`].
     Send,
     /// Wait until this time. Then call [`Retries::on_due`], because the limit may have moved.
     SendAgainAt(Instant),
@@ -122,10 +121,9 @@ pub(super) struct FailedCall {
 
 impl<'a> Retries<'a> {
     /// Begin with [`Retries::on_due`], or with [`Retries::on_step`] if an attempt is under way.
-    pub(super) fn new(call: &'a Call, deadline: Instant, ends_when_busy: bool) -> Self {
+    pub(super) fn new(call: &'a Call, ends_when_busy: bool) -> Self {
         Retries {
             call,
-            deadline,
             ends_when_busy,
             error: ClientError::Unavailable(Unavailable::default()),
             doubt: None,
@@ -136,9 +134,10 @@ impl<'a> Retries<'a> {
         }
     }
 
-    /// The deadline of the present attempt.
-    pub(super) fn attempt_deadline(&self) -> Instant {
-        self.key_limit.map_or(self.deadline, |key_limit| key_limit.min(self.deadline))
+    /// When the present attempt ends, if the call ends at `limit`. That can move during the
+    /// attempt, but a slow link does not make the cluster keep a key longer.
+    pub(super) fn attempt_limit(&self, limit: Instant) -> Instant {
+        self.key_limit.map_or(limit, |key_limit| key_limit.min(limit))
     }
 
     /// An attempt is due.
@@ -178,7 +177,7 @@ impl<'a> Retries<'a> {
             Step::Answered(response) => return Next::Return(Ok((response, self.doubt.take()))),
             // Only the time for this attempt has ended.
             Step::Failed(ClientError::Unreachable { .. })
-                if self.attempt_deadline() < self.deadline => {}
+                if self.attempt_limit(moment.limit) < moment.limit => {}
             Step::Failed(error) => return self.fail(error),
             Step::NotOpened => return self.on_due(moment),
             // After an unknown outcome, the caller gains more from a result than from an early end.

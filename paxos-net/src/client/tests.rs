@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use paxos_core::internal::{ClusterId, Outcome, Synced};
-use paxos_core::{Message, NodeId, SessionId};
+use paxos_core::{IdempotencyKey, KeyLimits, Message, NodeId, SessionId};
 use tokio::sync::oneshot;
 use tokio::task::{JoinSet, yield_now};
 use tokio::time::Instant;
@@ -292,4 +292,27 @@ async fn a_busy_node_ends_a_call_only_under_a_call_limit() {
         };
         assert_eq!(&result, expected);
     }
+}
+
+#[tokio::test]
+async fn an_adaptive_timeout_does_not_extend_a_repeat_beyond_the_lifetime_of_its_key() {
+    let (service, _endpoint, client) = node_and_client(1);
+    let client = client.with_adaptive_timeout(ClientConfig::TIMEOUT_ROUND_TRIPS);
+    client.inner.nodes.dialer().delays.record_pace(NodeId(1), Duration::from_secs(10));
+    let repeat = async {
+        let (caller, ClientRequest { id, .. }) = service.next().await;
+        let response = Response::Unknown { why: Unavailable::default() };
+        caller.replies.send(vec![ClientResponse { id, leader: None, response }]);
+        service.next().await.1
+    };
+    let repeat = tokio::select! {
+        biased;
+        result = client.execute_once(IdempotencyKey::new("key", b""), Bytes::new()) => {
+            panic!("{result:?}")
+        }
+        repeat = repeat => repeat,
+    };
+    // The node may propose the command during all of this time.
+    let allowed = Duration::from_millis(repeat.timeout_ms);
+    assert!(allowed < *KeyLimits::LIFETIMES.start(), "{allowed:?}");
 }
