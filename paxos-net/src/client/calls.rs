@@ -21,7 +21,7 @@ use super::call_table::SentCall;
 use super::delays::within_moving;
 use super::error::{ClientError, NoResponse};
 use super::losses::Losses;
-use super::retries::{CallResult, FailedCall, Moment, Next, Observed, Retries, Step};
+use super::retries::{CallMoment, CallResult, FailedCall, Next, Observed, Retries, Step};
 use super::window::{Share, Window, is_large};
 use super::wire::{RequestPermit, Wire};
 use super::{Client, rejected, unexpected};
@@ -141,7 +141,7 @@ impl Client {
             share =
                 Some(entered.await.ok_or(FailedCall { error: ClientError::Busy, doubt: None })?);
         }
-        let moment = || Moment {
+        let moment = || CallMoment {
             now: Instant::now(),
             limit: limit(),
             is_closed: self.inner.closed.load(Ordering::Relaxed),

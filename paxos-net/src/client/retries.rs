@@ -69,7 +69,7 @@ pub(super) enum Next {
 
 /// The present time, and the inputs that can change during any wait.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Moment {
+pub(super) struct CallMoment {
     pub(super) now: Instant,
     /// When the call ends. With an adaptive timeout, this follows the measured link.
     pub(super) limit: Instant,
@@ -141,7 +141,7 @@ impl<'a> Retries<'a> {
     }
 
     /// An attempt is due.
-    pub(super) fn on_due(&mut self, moment: Moment) -> Next {
+    pub(super) fn on_due(&mut self, moment: CallMoment) -> Next {
         if moment.now >= moment.limit {
             return self.give_up();
         }
@@ -172,7 +172,7 @@ impl<'a> Retries<'a> {
     }
 
     /// An attempt has ended.
-    pub(super) fn on_step(&mut self, moment: Moment, step: Step, observed: Observed) -> Next {
+    pub(super) fn on_step(&mut self, moment: CallMoment, step: Step, observed: Observed) -> Next {
         match step {
             Step::Answered(response) => return Next::Return(Ok((response, self.doubt.take()))),
             // Only the time for this attempt has ended.
@@ -208,7 +208,11 @@ impl<'a> Retries<'a> {
     }
 
     /// An inquiry has ended. Its error forbids another attempt.
-    pub(super) fn on_inquiry(&mut self, moment: Moment, result: Result<(), ClientError>) -> Next {
+    pub(super) fn on_inquiry(
+        &mut self,
+        moment: CallMoment,
+        result: Result<(), ClientError>,
+    ) -> Next {
         match result {
             Ok(()) => self.send_after_pause(moment),
             Err(error) => {
@@ -218,7 +222,7 @@ impl<'a> Retries<'a> {
         }
     }
 
-    fn send_after_pause(&mut self, moment: Moment) -> Next {
+    fn send_after_pause(&mut self, moment: CallMoment) -> Next {
         // Without the time for an answer, an attempt could only make the outcome more uncertain.
         let left = moment.limit.saturating_duration_since(moment.now);
         if left < RETRY_TIME_MIN.max(self.time_needed) {
@@ -256,3 +260,6 @@ fn busy_delay(call: &Call, took: Duration) -> Duration {
     let by_link = if is_large(call) { 4 * took } else { Duration::ZERO };
     by_link.max(BUSY_DELAY_PER_BYTE * call.payload_size() as u32).min(BUSY_DELAY_MAX)
 }
+
+#[cfg(test)]
+mod tests;
