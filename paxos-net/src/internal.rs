@@ -1,7 +1,8 @@
 //! Items that only the crates of this workspace need. They can change in any release.
 
-pub use crate::client::backup::{LogConnection, add_member_addresses, forget_backups};
+pub use crate::client::backup::{LogConnection, forget_backups};
 pub use crate::client::basis::SharedBasis;
+pub use crate::client::cluster::add_member_addresses;
 pub use crate::client::cluster_search::{ClusterSearch, SeveralClusters};
 pub use crate::client::discovery::{
     Discovery, FoundMember, PeerAnswer, PeerAnswers, describe_silence,

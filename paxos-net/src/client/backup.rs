@@ -1,6 +1,5 @@
 //! The calls of a continuous backup. They need an admin's certificate.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use paxos_core::internal::{Descent, HistoryMark};
@@ -29,8 +28,8 @@ impl Client {
     /// The nodes that this client knows, with the leader last: it is busy with other clients.
     #[doc(hidden)]
     pub fn log_sources(&self) -> Vec<NodeId> {
-        let mut nodes = self.inner.nodes.callable();
-        let leader = self.inner.nodes.leader();
+        let mut nodes = self.callable_nodes();
+        let leader = self.last_leader();
         nodes.sort_by_key(|node| Some(*node) == leader);
         nodes
     }
@@ -55,7 +54,7 @@ impl Client {
     pub async fn report_backup(&self, progress: BackupProgress) {
         let deadline = Instant::now() + ALL_NODES_TIMEOUT;
         let mut calls = JoinSet::new();
-        for node in self.inner.nodes.callable() {
+        for node in self.callable_nodes() {
             let client = self.clone();
             let call = Call::ReportBackup(progress);
             calls.spawn(async move {
@@ -131,10 +130,4 @@ pub async fn forget_backups(client: &Client, node: NodeId) -> Result<Vec<u64>, C
         Response::Forgotten(backups) => Ok(backups),
         _ => Err(unexpected()),
     }
-}
-
-/// Gives a client the [`Client::member_addresses`] of another one. It tries them in addition to
-/// those of its configuration.
-pub fn add_member_addresses(client: &Client, from: Slot, addresses: &BTreeMap<NodeId, String>) {
-    client.inner.nodes.add_addresses(from, addresses);
 }

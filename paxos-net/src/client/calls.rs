@@ -419,6 +419,16 @@ impl Client {
         })
     }
 
+    /// The nodes that this client may call.
+    pub(crate) fn callable_nodes(&self) -> Vec<NodeId> {
+        self.inner.nodes.callable()
+    }
+
+    /// The leader that an answer has named last. It may have been replaced since.
+    pub(crate) fn last_leader(&self) -> Option<NodeId> {
+        self.inner.nodes.leader()
+    }
+
     /// Sends a call to all nodes at once. Each has 2 s to answer, a distant one longer.
     pub(super) async fn ask_all_nodes<T>(
         &self,

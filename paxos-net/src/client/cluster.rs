@@ -315,6 +315,12 @@ impl Client {
     }
 }
 
+/// Gives a client the [`Client::member_addresses`] of another one. It tries them in addition to
+/// those of its configuration.
+pub fn add_member_addresses(client: &Client, from: Slot, addresses: &BTreeMap<NodeId, String>) {
+    client.inner.nodes.add_addresses(from, addresses);
+}
+
 pub(crate) async fn status_over(wire: &Wire, deadline: Instant) -> Result<NodeStatus, ClientError> {
     let (frozen, details) =
         tokio::join!(ask_over(wire, Call::Status, deadline), details_over(wire, deadline));

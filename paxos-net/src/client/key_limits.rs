@@ -34,7 +34,7 @@ impl Client {
     /// How long the cluster keeps a key. Asks until it answers; `None` if it never will.
     pub(super) async fn key_lifetime(&self) -> Option<Duration> {
         loop {
-            match self.key_usage().await {
+            match self.call_setting::<KeyLimitsChange>(None).await {
                 Ok(usage) => return Some(usage.limits.lifetime),
                 // This client can call only a witness.
                 Err(ClientError::Configuration(_)) => return Some(KeyLimits::default().lifetime),

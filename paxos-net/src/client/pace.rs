@@ -32,6 +32,11 @@ impl Client {
         }
     }
 
+    /// Whether the timeout of this client follows the speed of the cluster.
+    pub(crate) fn has_adaptive_timeout(&self) -> bool {
+        self.timeout_round_trips > 0
+    }
+
     /// The least time that an adaptive timeout allows; zero if the timeout is exact.
     pub(super) fn adaptive_timeout(&self) -> Duration {
         // This runs for every call, and reading the pace takes a lock.
@@ -46,7 +51,7 @@ impl Client {
 /// Measures the cluster again, and returns the least time that the adaptive timeout of the client
 /// then allows. If its timeout is exact, returns zero at once.
 pub async fn measured_timeout(client: &Client) -> Duration {
-    if client.timeout_round_trips > 0 {
+    if client.has_adaptive_timeout() {
         client.diagnoses().await;
     }
     client.adaptive_timeout()

@@ -66,7 +66,7 @@ impl Client {
         let checked = MembershipRequest::checked(*from, membership.clone());
         let call = Call::Reconfigure(Box::new(MembershipRequest { is_rejoin: true, ..checked }));
         let wire = self.dial(self.leader().await?, self.deadline()).await?;
-        let timeout = if self.timeout_round_trips > 0 { REJOIN_TIMEOUT } else { self.timeout() };
+        let timeout = if self.has_adaptive_timeout() { REJOIN_TIMEOUT } else { self.timeout() };
         let unknown = ClientError::ChangeOutcomeUnknown;
         let answer = match timeout_at(Instant::now() + timeout, wire.call(call, timeout)).await {
             Ok(answer) => answer.map_err(|error| unknown(error.to_string()))?,
