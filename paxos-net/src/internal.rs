@@ -1,18 +1,18 @@
 //! Items that only the crates of this workspace need. They can change in any release.
 
-pub use crate::client::backup::{LogConnection, forget_backups};
+pub use crate::admin::backup::{LogConnection, forget_backups};
+pub use crate::admin::drops::read_failure;
+pub use crate::admin::founding::{SendOrderError, send_order};
+pub use crate::admin::rejoin::RejoinPlan;
 pub use crate::client::basis::SharedBasis;
 pub use crate::client::cluster::add_member_addresses;
 pub use crate::client::cluster_search::{ClusterSearch, SeveralClusters};
 pub use crate::client::discovery::{
     Discovery, FoundMember, PeerAnswer, PeerAnswers, describe_silence,
 };
-pub use crate::client::drops::read_failure;
 pub use crate::client::error::is_timeout;
-pub use crate::client::founding::{SendOrderError, send_order};
 pub use crate::client::local::LocalNode;
 pub use crate::client::pace::measured_timeout;
-pub use crate::client::rejoin::RejoinPlan;
 pub use crate::client::typed::execute_keyed;
 pub use crate::endpoint::Endpoint;
 pub use crate::endpoint::bind::{BindError, EndpointConfig, TransportOptions};

@@ -58,6 +58,7 @@
 //! | folder | topic |
 //! |---|---|
 //! | `status/` | combines the answers of all nodes into the status of their cluster |
+//! | `admin/` | the calls of operators |
 //! | `client/` | the client library |
 //! | `endpoint/` | a node dials its peers, and accepts peers and clients |
 //! | `transport/` | sockets, TLS and limits |
@@ -74,6 +75,7 @@
 //! decrypted has no effect, whatever its bytes are.
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
+mod admin;
 mod client;
 mod endpoint;
 #[doc(hidden)]
@@ -84,10 +86,10 @@ mod status;
 mod transport;
 mod wire;
 
+pub use crate::admin::settings::LeaseStatus;
 pub use crate::client::client_of::ClientOf;
 pub use crate::client::error::ClientError;
 pub use crate::client::event_stream::{EventOf, EventStream, WatchError};
-pub use crate::client::lease::LeaseStatus;
 pub use crate::client::peer_access::PeerAccess;
 pub use crate::client::read::{Read, ReadSource};
 pub use crate::client::watcher::{Watched, Watcher};

@@ -78,7 +78,7 @@ impl Client {
     /// Retries a call until there is an answer or the deadline has passed.
     ///
     /// Most calls succeed at their first attempt. They never create the large future for retries.
-    pub(super) async fn ask(&self, call: &Call, deadline: Instant) -> CallResult {
+    pub(crate) async fn ask(&self, call: &Call, deadline: Instant) -> CallResult {
         let mut first = self.send_at_once(call, deadline);
         if let Some(attempt) = &mut first {
             attempt.sent.ready_by(deadline).await;
@@ -447,7 +447,7 @@ impl Client {
     }
 
     /// Sends a call to one node, without retries.
-    pub(super) fn ask_node(
+    pub(crate) fn ask_node(
         &self,
         node: NodeId,
         call: Call,
@@ -475,7 +475,7 @@ impl Client {
 
     /// Asks a node for a chunk of a snapshot. The next chunk uses the same connection, because a
     /// new one needs many round trips to reach the rate of the link.
-    pub(super) async fn ask_chunk(
+    pub(crate) async fn ask_chunk(
         &self,
         node: NodeId,
         end: Option<Slot>,
@@ -582,7 +582,7 @@ fn without_response(node: NodeId, call: &Call, error: NoResponse) -> Step {
     }
 }
 
-pub(super) fn no_answer_in_time(node: NodeId) -> String {
+pub(crate) fn no_answer_in_time(node: NodeId) -> String {
     format!("no answer from node {} in time; if it is far or busy, allow more time", node.0)
 }
 

@@ -3,20 +3,18 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use bytes::Bytes;
-use paxos_core::internal::{LinkMeasurement, Manifest, Outcome};
-use paxos_core::{Membership, NodeId, Slot};
+use paxos_core::internal::LinkMeasurement;
+use paxos_core::{NodeId, Slot};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::calls::{ALL_NODES_TIMEOUT, Boxed, ask_over, no_answer_in_time};
 use super::error::ClientError;
 use super::nodes::Nodes;
-use super::retries::FailedCall;
 use super::wire::Wire;
-use super::{Client, rejected, unexpected};
+use super::{Client, unexpected};
 use crate::wire::protocol::status::{HeartbeatPage, NodeStatus};
-use crate::wire::protocol::{Call, ChangeRecord, MembersReport, MembershipRequest, Response};
+use crate::wire::protocol::{Call, ChangeRecord, MembersReport, Response};
 
 /// [`Client::members`] waits at least this long for further answers after the first one.
 const FURTHER_ANSWERS: Duration = Duration::from_millis(300);
@@ -37,22 +35,6 @@ impl Client {
         // The answer comes from the leader, or from a node that has just asked the leader.
         self.read_index().await?;
         self.inner.nodes.leader().ok_or_else(unexpected)
-    }
-
-    /// Transfers leadership, and returns the new leader as [`Client::leader`] does: `to`, or the
-    /// first voter that has caught up. If `from` no longer leads, nothing happens. Needs an admin's
-    /// certificate.
-    ///
-    /// # Errors
-    /// See [`ClientError`]; [`crate::protocol::Refused::TransferFailed`] if the transfer failed.
-    pub async fn transfer(&self, from: NodeId, to: Option<NodeId>) -> Result<NodeId, ClientError> {
-        match self.ask_with_growing_timeout(&Call::Transfer { from, to }).await {
-            // A node that was disconnected answers immediately if it believes that another node
-            // leads.
-            Ok((Response::Leader { .. }, _)) => self.leader().await,
-            Ok(_) => Err(unexpected()),
-            Err(FailedCall { error, .. }) => Err(error),
-        }
     }
 
     /// The membership, as reported by the most up-to-date node that answers soon. All of these
@@ -117,81 +99,6 @@ impl Client {
     #[doc(hidden)]
     pub fn member_addresses(&self) -> (Slot, BTreeMap<NodeId, String>) {
         self.inner.nodes.received_addresses()
-    }
-
-    /// Changes the membership, and returns the first slot that the new one governs. Needs an
-    /// admin's certificate.
-    ///
-    /// # Errors
-    /// See [`ClientError`]. After [`ClientError::ChangeOutcomeUnknown`] the change may have been
-    /// made: check the membership. [`UnsafeChange`](crate::protocol::Refused::UnsafeChange) if the
-    /// nodes that work now would lack a quorum or a leader afterwards.
-    pub async fn reconfigure(
-        &self,
-        base: Slot,
-        membership: Membership,
-    ) -> Result<Slot, ClientError> {
-        self.change_members(MembershipRequest::checked(base, membership)).await
-    }
-
-    /// Like [`Client::reconfigure`], even if the change stops the cluster. Only the return of the
-    /// missing nodes then makes it work again.
-    ///
-    /// # Errors
-    /// See [`Client::reconfigure`].
-    pub async fn force_reconfigure(
-        &self,
-        base: Slot,
-        membership: Membership,
-    ) -> Result<Slot, ClientError> {
-        let checked = MembershipRequest::checked(base, membership);
-        self.change_members(MembershipRequest { is_forced: true, ..checked }).await
-    }
-
-    async fn change_members(&self, request: MembershipRequest) -> Result<Slot, ClientError> {
-        let call = Call::Reconfigure(Box::new(request));
-        match self.ask_with_growing_timeout(&call).await {
-            Ok((Response::Done(Outcome::Reconfigured(from)), _)) => Ok(from),
-            // An earlier attempt of this call may have made the change that caused the rejection.
-            Ok((Response::Done(Outcome::Rejected(why)), Some(_))) => {
-                Err(ClientError::ChangeOutcomeUnknown(why.to_string()))
-            }
-            Ok((Response::Done(outcome), _)) => Err(rejected(outcome)),
-            Ok(_) => Err(unexpected()),
-            Err(FailedCall { doubt: Some(why), .. }) => Err(ClientError::ChangeOutcomeUnknown(why)),
-            Err(FailedCall { error, doubt: None }) => Err(error),
-        }
-    }
-
-    /// Starts a snapshot on a node, and returns the first slot that it will not cover. The node's
-    /// status shows when it is complete. Needs an admin's certificate.
-    ///
-    /// # Errors
-    /// See [`ClientError`].
-    #[doc(hidden)]
-    pub async fn take_snapshot(&self, node: NodeId) -> Result<Slot, ClientError> {
-        match self.ask_node(node, Call::TakeSnapshot, self.deadline()).await? {
-            Response::TakingSnapshot { end } => Ok(end),
-            _ => Err(unexpected()),
-        }
-    }
-
-    /// Returns a chunk of a node's snapshot, and the manifest of that snapshot; `end` is `None`
-    /// for the newest one. An empty chunk marks the end. Needs an admin's certificate.
-    ///
-    /// # Errors
-    /// See [`ClientError`].
-    #[doc(hidden)]
-    pub async fn snapshot_chunk(
-        &self,
-        node: NodeId,
-        end: Option<Slot>,
-        offset: u64,
-    ) -> Result<(Manifest, Bytes), ClientError> {
-        match self.ask_chunk(node, end, offset).await? {
-            Response::SnapshotChunk { snapshot, bytes } => Ok((snapshot, bytes)),
-            _ => Err(unexpected()),
-        }
     }
 
     /// Measures the longest round trip between the first node that answers and this client or a
@@ -315,12 +222,6 @@ impl Client {
     }
 }
 
-/// Gives a client the [`Client::member_addresses`] of another one. It tries them in addition to
-/// those of its configuration.
-pub fn add_member_addresses(client: &Client, from: Slot, addresses: &BTreeMap<NodeId, String>) {
-    client.inner.nodes.add_addresses(from, addresses);
-}
-
 pub(crate) async fn status_over(wire: &Wire, deadline: Instant) -> Result<NodeStatus, ClientError> {
     let (frozen, details) =
         tokio::join!(ask_over(wire, Call::Status, deadline), details_over(wire, deadline));
@@ -351,6 +252,12 @@ pub(crate) async fn members_over(
         Response::Members(report) => Ok(*report),
         _ => Err(unexpected()),
     }
+}
+
+/// Gives a client the [`Client::member_addresses`] of another one. It tries them in addition to
+/// those of its configuration.
+pub fn add_member_addresses(client: &Client, from: Slot, addresses: &BTreeMap<NodeId, String>) {
+    client.inner.nodes.add_addresses(from, addresses);
 }
 
 /// The longest round trip between a node and this client or one of its peers.

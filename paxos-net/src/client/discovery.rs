@@ -143,6 +143,20 @@ impl Discovery {
         let deadline = deadline.unwrap_or_else(|| Instant::now() + ANSWER_TIMEOUT);
         self.asker.ask_all(addresses, deadline, patience_after).await
     }
+
+    /// Asks each IP address of an entry, because one name can lead to several hosts.
+    pub async fn ask_each_address(&self, entry: &str) -> PeerAnswers {
+        match addresses::lookup(entry).await {
+            Ok(found) => {
+                let found = found.iter().map(ToString::to_string);
+                self.ask_all(found, None, |_| Some(FURTHER_ANSWERS)).await
+            }
+            Err(reason) => {
+                let error = DialError::Resolve { address: entry.to_owned(), reason };
+                PeerAnswers::from([(entry.to_owned(), Err(error))])
+            }
+        }
+    }
 }
 
 impl Asker {

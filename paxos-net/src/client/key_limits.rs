@@ -1,4 +1,4 @@
-//! Reads and changes the limits on idempotency keys.
+//! The limits on idempotency keys. The repeats of a command need their lifetime.
 
 use std::time::Duration;
 
@@ -13,24 +13,6 @@ use crate::wire::protocol::Call;
 use crate::wire::protocol::status::NodeStatus;
 
 impl Client {
-    /// The limits on idempotency keys after every change that was acknowledged before, and how
-    /// much of them was used up to a second ago.
-    ///
-    /// # Errors
-    /// See [`ClientError`].
-    pub async fn key_usage(&self) -> Result<KeyUsage, ClientError> {
-        self.call_setting::<KeyLimitsChange>(None).await
-    }
-
-    /// Changes the limits on idempotency keys. Returns once the leader has applied the change.
-    /// Needs an admin's certificate.
-    ///
-    /// # Errors
-    /// As for [`Client::fix_lease`].
-    pub async fn limit_keys(&self, change: KeyLimitsChange) -> Result<KeyUsage, ClientError> {
-        self.call_setting(Some(change)).await
-    }
-
     /// How long the cluster keeps a key. Asks until it answers; `None` if it never will.
     pub(super) async fn key_lifetime(&self) -> Option<Duration> {
         loop {

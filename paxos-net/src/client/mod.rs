@@ -2,7 +2,6 @@
 //! fails, the error says whether it may have had an effect. It does not cache answers, and needs
 //! only a tokio runtime.
 
-pub(crate) mod backup;
 pub(crate) mod basis;
 mod call_limit;
 mod call_table;
@@ -13,13 +12,10 @@ mod cluster_file;
 pub(crate) mod cluster_search;
 mod delays;
 pub(crate) mod discovery;
-pub(crate) mod drops;
 pub(crate) mod error;
 pub(crate) mod event_stream;
-pub(crate) mod founding;
 mod inquiry;
 mod key_limits;
-pub(crate) mod lease;
 pub(crate) mod local;
 mod losses;
 mod nodes;
@@ -27,11 +23,10 @@ pub(crate) mod pace;
 pub(crate) mod peer_access;
 mod pool;
 pub(crate) mod read;
-pub(crate) mod rejoin;
 mod renewal;
-mod retries;
+pub(crate) mod retries;
 mod sessions;
-mod setting;
+pub(crate) mod setting;
 #[cfg(test)]
 mod tests;
 pub(crate) mod typed;
@@ -595,7 +590,7 @@ impl Client {
         deadline + (self.timeout() - self.timeout)
     }
 
-    fn deadline(&self) -> Instant {
+    pub(crate) fn deadline(&self) -> Instant {
         Instant::now() + self.timeout
     }
 }
@@ -615,7 +610,7 @@ fn dial_config(tls: QuicClientConfig, entropy: &Entropy) -> DialConfig {
 }
 
 /// Binds a socket for IPv6 and IPv4, or for IPv4 alone if that fails.
-fn bind(network: &Network) -> Result<quinn::Endpoint, ClientError> {
+pub(crate) fn bind(network: &Network) -> Result<quinn::Endpoint, ClientError> {
     let failed = |error| ClientError::Configuration(format!("cannot open a UDP socket: {error}"));
     let both = SocketAddr::from((Ipv6Addr::UNSPECIFIED, 0));
     let ipv4 = SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0));
@@ -656,7 +651,7 @@ pub(crate) fn unexpected() -> ClientError {
 }
 
 /// The error for an outcome that does not fit the request.
-fn rejected(outcome: Outcome) -> ClientError {
+pub(crate) fn rejected(outcome: Outcome) -> ClientError {
     match outcome {
         Outcome::Rejected(rejection) => ClientError::Rejected(rejection),
         _ => unexpected(),

@@ -6,32 +6,9 @@
 
 use std::time::Duration;
 
-use tokio::time::Instant;
-
 use super::Client;
-use super::retries::{CallResult, FailedCall};
-use crate::wire::protocol::Call;
 
 impl Client {
-    /// Sends a change of the membership or a transfer. If it fails, and the cluster turns out to be
-    /// much slower than known, an adaptive timeout grows and the call is repeated.
-    pub(super) async fn ask_with_growing_timeout(&self, call: &Call) -> CallResult {
-        let mut earlier_doubt = None;
-        loop {
-            let began = Instant::now();
-            let allowed = self.timeout();
-            let FailedCall { error, doubt } = match self.ask(call, self.deadline()).await {
-                Ok((response, doubt)) => return Ok((response, doubt.or(earlier_doubt))),
-                Err(failed) => failed,
-            };
-            earlier_doubt = doubt.or(earlier_doubt);
-            let has_waited = began.elapsed() >= allowed / 4;
-            if !has_waited || measured_timeout(self).await < 2 * allowed {
-                return Err(FailedCall { error, doubt: earlier_doubt });
-            }
-        }
-    }
-
     /// Whether the timeout of this client follows the speed of the cluster.
     pub(crate) fn has_adaptive_timeout(&self) -> bool {
         self.timeout_round_trips > 0

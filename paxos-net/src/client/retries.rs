@@ -108,15 +108,15 @@ pub(super) struct Observed {
 }
 
 /// The response to a call, and why an earlier attempt may have had an effect.
-pub(super) type CallResult = Result<(Response, Option<String>), FailedCall>;
+pub(crate) type CallResult = Result<(Response, Option<String>), FailedCall>;
 
 /// A call that failed.
 #[derive(Debug)]
-pub(super) struct FailedCall {
+pub(crate) struct FailedCall {
     /// The error.
-    pub(super) error: ClientError,
+    pub(crate) error: ClientError,
     /// Why it may have had an effect nevertheless, if so.
-    pub(super) doubt: Option<String>,
+    pub(crate) doubt: Option<String>,
 }
 
 impl<'a> Retries<'a> {

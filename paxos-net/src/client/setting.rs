@@ -24,7 +24,7 @@ const ATTEMPT_MIN: Duration = Duration::from_secs(2);
 const ATTEMPT_READS: u32 = 8;
 
 /// The change of a setting. A second one has no further effect.
-pub(super) trait ReplicatedSetting: Copy + Send + Sync + 'static {
+pub(crate) trait ReplicatedSetting: Copy + Send + Sync + 'static {
     /// The name in messages.
     const NAME: &'static str;
     type Status: Send;
@@ -45,7 +45,7 @@ struct SettingCall<'a, C> {
 }
 
 impl Client {
-    pub(super) fn call_setting<C: ReplicatedSetting>(
+    pub(crate) fn call_setting<C: ReplicatedSetting>(
         &self,
         change: Option<C>,
     ) -> Boxed<'_, Result<C::Status, ClientError>> {

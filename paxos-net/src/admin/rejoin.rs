@@ -6,10 +6,10 @@ use paxos_core::NodeId;
 use paxos_core::internal::{Life, Outcome};
 use tokio::time::{Instant, timeout_at};
 
-use super::calls::{ask_over, no_answer_in_time};
-use super::cluster::members_over;
-use super::error::ClientError;
-use super::{Client, rejected, unexpected};
+use crate::client::calls::{ask_over, no_answer_in_time};
+use crate::client::cluster::members_over;
+use crate::client::error::ClientError;
+use crate::client::{Client, rejected, unexpected};
 use crate::wire::protocol::{Call, MembersReport, MembershipRequest, Response};
 
 /// With an adaptive timeout, a rejoin waits this long for the leader. The leader limits its own

@@ -1,17 +1,18 @@
-//! The calls of a continuous backup. They need an admin's certificate.
+//! The calls of backups, which read snapshots and the log. They need an admin's certificate.
 
 use std::time::Duration;
 
-use paxos_core::internal::{Descent, HistoryMark};
+use bytes::Bytes;
+use paxos_core::internal::{Descent, HistoryMark, Manifest};
 use paxos_core::service::batch::COMMAND_MAX;
 use paxos_core::{NodeId, Slot, Value};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use super::calls::{ALL_NODES_TIMEOUT, ask_over};
-use super::error::ClientError;
-use super::wire::Wire;
-use super::{Client, unexpected};
+use crate::client::calls::{ALL_NODES_TIMEOUT, ask_over};
+use crate::client::error::ClientError;
+use crate::client::wire::Wire;
+use crate::client::{Client, unexpected};
 use crate::wire::backup::{BackupProgress, LogPageRequest};
 use crate::wire::protocol::{Call, Response};
 
@@ -25,6 +26,37 @@ pub struct LogConnection {
 }
 
 impl Client {
+    /// Starts a snapshot on a node, and returns the first slot that it will not cover. The node's
+    /// status shows when it is complete. Needs an admin's certificate.
+    ///
+    /// # Errors
+    /// See [`ClientError`].
+    #[doc(hidden)]
+    pub async fn take_snapshot(&self, node: NodeId) -> Result<Slot, ClientError> {
+        match self.ask_node(node, Call::TakeSnapshot, self.deadline()).await? {
+            Response::TakingSnapshot { end } => Ok(end),
+            _ => Err(unexpected()),
+        }
+    }
+
+    /// Returns a chunk of a node's snapshot, and the manifest of that snapshot; `end` is `None`
+    /// for the newest one. An empty chunk marks the end. Needs an admin's certificate.
+    ///
+    /// # Errors
+    /// See [`ClientError`].
+    #[doc(hidden)]
+    pub async fn snapshot_chunk(
+        &self,
+        node: NodeId,
+        end: Option<Slot>,
+        offset: u64,
+    ) -> Result<(Manifest, Bytes), ClientError> {
+        match self.ask_chunk(node, end, offset).await? {
+            Response::SnapshotChunk { snapshot, bytes } => Ok((snapshot, bytes)),
+            _ => Err(unexpected()),
+        }
+    }
+
     /// The nodes that this client knows, with the leader last: it is busy with other clients.
     #[doc(hidden)]
     pub fn log_sources(&self) -> Vec<NodeId> {

@@ -7,10 +7,10 @@ use paxos_core::internal::CommandPlace;
 use paxos_core::service::batch::COMMAND_MAX;
 use tokio::time::{Instant, sleep};
 
-use super::calls::ask_over;
-use super::error::ClientError;
-use super::wire::Wire;
-use super::{Client, unexpected};
+use crate::client::calls::ask_over;
+use crate::client::error::ClientError;
+use crate::client::wire::Wire;
+use crate::client::{Client, unexpected};
 use crate::wire::drops::{FailedCommand, FailurePage};
 use crate::wire::protocol::{Call, Response};
 

@@ -1,13 +1,13 @@
-//! Reads and changes the length of leader leases.
+//! Reads and changes the replicated settings: the length of leases, and the limits on keys.
 
 use std::time::Duration;
 
-use paxos_core::Membership;
 use paxos_core::internal::{LeaseChange, format_duration};
+use paxos_core::{KeyLimitsChange, KeyUsage, Membership};
 
-use super::Client;
-use super::error::ClientError;
-use super::setting::ReplicatedSetting;
+use crate::client::Client;
+use crate::client::error::ClientError;
+use crate::client::setting::ReplicatedSetting;
 use crate::wire::protocol::Call;
 use crate::wire::protocol::status::NodeStatus;
 
@@ -50,6 +50,24 @@ impl Client {
     /// As for [`Client::fix_lease`].
     pub async fn reset_lease(&self) -> Result<LeaseStatus, ClientError> {
         self.call_setting(Some(LeaseChange::Follow)).await
+    }
+
+    /// The limits on idempotency keys after every change that was acknowledged before, and how
+    /// much of them was used up to a second ago.
+    ///
+    /// # Errors
+    /// See [`ClientError`].
+    pub async fn key_usage(&self) -> Result<KeyUsage, ClientError> {
+        self.call_setting::<KeyLimitsChange>(None).await
+    }
+
+    /// Changes the limits on idempotency keys. Returns once the leader has applied the change.
+    /// Needs an admin's certificate.
+    ///
+    /// # Errors
+    /// As for [`Client::fix_lease`].
+    pub async fn limit_keys(&self, change: KeyLimitsChange) -> Result<KeyUsage, ClientError> {
+        self.call_setting(Some(change)).await
     }
 }
 

@@ -10,17 +10,17 @@ use quinn::{Connection, SendStream, WriteError};
 use thiserror::Error;
 use tokio::time::{Instant, timeout};
 
-use super::bind;
-use super::discovery::{Discovery, FURTHER_ANSWERS, PeerAnswers, describe_silence};
+use crate::client::bind;
+use crate::client::discovery::describe_silence;
 use crate::pki::credentials::Credentials;
 use crate::pki::identity::ANY_CLUSTER;
 use crate::transport::congestion::CongestionControl;
 use crate::transport::connection_ids::seed_first_ids;
-use crate::transport::dial::{self, DialError};
+use crate::transport::dial;
 use crate::transport::limits::Limits;
 use crate::transport::network::Network;
 use crate::transport::packets::DialConfig;
-use crate::transport::{addresses, tls};
+use crate::transport::tls;
 use crate::wire::close::{self, Close};
 use crate::wire::founding::{FoundingOrder, MESSAGE_BYTES_MAX, ORDER_IDLE_TIMEOUT, OrderAnswer};
 
@@ -42,22 +42,6 @@ pub enum SendOrderError {
     /// The node may have founded the cluster.
     #[error("{0}")]
     Unanswered(String),
-}
-
-impl Discovery {
-    /// Asks each IP address of an entry, because one name can lead to several hosts.
-    pub async fn ask_each_address(&self, entry: &str) -> PeerAnswers {
-        match addresses::lookup(entry).await {
-            Ok(found) => {
-                let found = found.iter().map(ToString::to_string);
-                self.ask_all(found, None, |_| Some(FURTHER_ANSWERS)).await
-            }
-            Err(reason) => {
-                let error = DialError::Resolve { address: entry.to_owned(), reason };
-                PeerAnswers::from([(entry.to_owned(), Err(error))])
-            }
-        }
-    }
 }
 
 /// Sends an order to the first of its peers, once. `limit` applies to the dial, and to each chunk
