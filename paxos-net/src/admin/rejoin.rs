@@ -27,7 +27,7 @@ pub struct RejoinPlan {
 }
 
 impl Client {
-    /// Asks the leader for the basis of [`Client::rejoin`]. It changes nothing. `node` is that of
+    /// Asks the leader for the plan of [`Client::rejoin`]. It changes nothing. `node` is that of
     /// the certificate of this client.
     ///
     /// # Errors

@@ -11,7 +11,7 @@ use tokio::sync::OnceCell;
 
 use super::{Client, ClientError, Read, ReadSource};
 
-/// The basis of the next command of a request. Clones share it.
+/// The [basis](CommandBasis) of the next command of a request. Clones share it.
 #[derive(Clone, Debug, Default)]
 pub struct SharedBasis {
     inputs: Arc<Mutex<RequestInputs>>,
@@ -64,7 +64,7 @@ impl SharedBasis {
         self.inputs.lock().has_missed_memo
     }
 
-    /// The same key with the basis and the memo; `None` if the memo is empty.
+    /// The same key with the [basis](CommandBasis) and the memo; `None` if the memo is empty.
     pub fn attach_memo(&self, key: &IdempotencyKey) -> Option<IdempotencyKey> {
         let inputs = self.inputs.lock();
         inputs.memo.attach_to(key, inputs.basis)
@@ -75,7 +75,8 @@ impl SharedBasis {
         Client { basis: Some(self.clone()), ..client }
     }
 
-    /// The same basis for a client with another identity. Its reads are never stored or replayed.
+    /// The same [basis](CommandBasis) for a client with another identity. Its reads are never
+    /// stored or replayed.
     pub(super) fn for_other_identity(&self) -> Self {
         SharedBasis { inputs: self.inputs.clone(), has_other_identity: true }
     }

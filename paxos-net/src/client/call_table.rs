@@ -51,7 +51,7 @@ pub(super) struct DeadlineWatch<'a>(pub(super) &'a CallTable);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Expected {
     Nothing,
-    /// The node may hold all waiting calls, so no answer is due soon.
+    /// The node may delay all waiting calls, so no answer is due soon.
     Events,
     /// An answer, or the end of a silence.
     Answer,
@@ -101,7 +101,7 @@ impl CallTable {
         self.next_id.fetch_add(1, Ordering::Relaxed)
     }
 
-    /// Observes a new call. Returns whether the node may hold it on purpose. Frequent pings would
+    /// Observes a new call. Returns whether the node may delay it on purpose. Frequent pings would
     /// then cost the node more than the call does.
     pub(super) fn may_be_held(&self, call: &Call) -> bool {
         if matches!(call, Call::Operate(Operation::Open)) {

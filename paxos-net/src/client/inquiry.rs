@@ -122,7 +122,7 @@ impl Client {
     }
 
     /// Waits until the leader has applied every slot that is chosen by now. A slot that ends
-    /// replicas gets there only through a hold.
+    /// replicas gets there only through a [hold](paxos_core::internal::SlotHold).
     async fn has_held_slot_since(&self, moment: Instant) -> Result<bool, ClientError> {
         let mut first_index = None;
         while !self.inner.closed.load(Ordering::Relaxed) {
