@@ -27,6 +27,7 @@ use crate::commands::queue::ShowQueue;
 use crate::commands::run::RunWithLock;
 use crate::commands::session::{RELEASE_EXAMPLES, RENEW_EXAMPLES, ReleaseOptions, SessionOptions};
 use crate::commands::show::ShowLock;
+use crate::commands::supervision::run_guard;
 use crate::commands::watch::WatchLock;
 
 #[global_allocator]
@@ -97,7 +98,7 @@ fn run(command: Command, output: &Output) -> anyhow::Result<ExitCode> {
         Command::Run(run) => return run.run(output),
         Command::Once(once) => return once.run(output),
         Command::Child(child) => return Ok(ExitCode::from(child.run()?)),
-        Command::Guard(guard) => guard.run(output),
+        Command::Guard(guard) => run_guard(&guard, output),
         Command::Acquire(acquire) => return acquire.run(output),
         Command::Renew(session) => session.renew(output),
         Command::Release(release) => release.run(output),

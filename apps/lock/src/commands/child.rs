@@ -1,8 +1,8 @@
-//! `child`: the process that becomes the command of `lock run`.
+//! `child`: the process that becomes the command of a job.
 //!
-//! Its stdin is a socket to `lock run`. Through it come the stdin and the stdout of the command,
-//! and then its command line. That line is no argument of the guard, so `pkill -f` with the name of
-//! the job leaves the guard alive. If `exec` fails, the number of the error goes back.
+//! Its stdin is a socket to the supervisor. Through it come the stdin and the stdout of the
+//! command, and then its command line. That line is no argument of the guard, so `pkill -f` with
+//! the name of the job leaves the guard alive. If `exec` fails, the number of the error goes back.
 
 use std::convert::Infallible;
 use std::ffi::{CString, OsString};
@@ -50,12 +50,12 @@ impl Child {
     ///
     /// # Errors
     /// If this process cannot open another file.
-    pub fn run(&self) -> anyhow::Result<u8> {
+    pub fn run(&self) -> io::Result<u8> {
         // Unlike stdin, this copy is closed by a successful `exec`, and open after a failed one.
         let mut socket = UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
         let Err(error) = self.prepare(&mut socket).and_then(|line| exec(&line));
         let number = error.raw_os_error().unwrap_or(Errno::INVAL.raw_os_error());
-        // Fails if `lock run` has died.
+        // Fails if the supervisor has died.
         socket.write_all(&number.to_be_bytes()).ok();
         Ok(NOT_EXECUTABLE)
     }
@@ -96,7 +96,7 @@ fn exec(line: &[OsString]) -> io::Result<Infallible> {
     Err(error.into())
 }
 
-/// The end of the socket that `lock run` holds.
+/// The end of the socket that the supervisor holds.
 pub struct ChildSocket(tokio::net::UnixStream);
 
 impl ChildSocket {
@@ -142,7 +142,7 @@ pub fn socket_pair() -> io::Result<(tokio::net::UnixStream, OwnedFd)> {
     Ok((tokio::net::UnixStream::from_std(own)?, other.into()))
 }
 
-/// Receives the stdin and the stdout of `lock run`.
+/// Receives the stdin and the stdout of the supervisor.
 fn receive_streams(socket: &UnixStream) -> io::Result<[OwnedFd; 2]> {
     let mut space = [MaybeUninit::uninit(); cmsg_space!(ScmRights(2))];
     let mut control = RecvAncillaryBuffer::new(&mut space);

@@ -20,9 +20,9 @@ pub struct ControlGroup {
 }
 
 impl ControlGroup {
-    /// Creates a control group, if the system allows it. It does so for users in the services of
-    /// `systemd --user`. Root needs none, because it can stop every process.
-    pub fn create() -> Option<ControlGroup> {
+    /// Creates the control group `NAME-PID`, if the system allows it. It does so for users in the
+    /// services of `systemd --user`. Root needs none, because it can stop every process.
+    pub fn create(name: &str) -> Option<ControlGroup> {
         if geteuid().is_root() {
             return None;
         }
@@ -30,7 +30,7 @@ impl ControlGroup {
         let path = groups.lines().find_map(|line| line.strip_prefix("0::/"))?;
         let mut folders = MOUNTS.iter().map(|mount| Path::new(mount).join(path));
         let own = folders.find(|folder| folder.join(PROCESSES).exists())?;
-        let folder = own.join(format!("lock-run-{}", process::id()));
+        let folder = own.join(format!("{name}-{}", process::id()));
         // A killed process with the same id may have left it.
         fs::remove_dir(&folder).ok();
         fs::create_dir(&folder).ok()?;
@@ -65,7 +65,7 @@ impl ControlGroup {
 
 impl Drop for ControlGroup {
     fn drop(&mut self) {
-        // Fails if `lock run -o` has left processes running.
+        // Fails if the supervisor has left processes running.
         fs::remove_dir(&self.folder).ok();
     }
 }

@@ -1,15 +1,16 @@
-//! `guard`: the parent of the command of `lock run`, which stops the job if `lock run` dies.
+//! `guard`: the parent of the command, which stops the job if its supervisor dies.
 //!
 //! ```text
-//! lock run --- lock guard --- lock child, which becomes the command --- its processes
+//! supervisor --- guard --- child, which becomes the command --- its processes
 //! ```
 //!
 //! Each of the three has a process group of its own. The guard adopts the orphans of the job, so
 //! the job has ended exactly when the guard has no child. The guard then exits with code 0.
 //!
-//! Its stdout is a socket to `lock run`. The guard writes a line for each [`GuardReport`], and
-//! reads a line for each new end of the ttl. The system closes the socket when `lock run` dies.
+//! Its stdout is a socket to the supervisor. The guard writes a line for each [`GuardReport`], and
+//! reads a line for each new end of the ttl. The system closes the socket when the supervisor dies.
 
+use std::env;
 use std::ffi::OsStr;
 use std::io;
 use std::os::fd::AsFd;
@@ -21,11 +22,6 @@ use std::time::Duration;
 
 use clap::Args;
 use nix::sys::signal::{SigSet, Signal};
-use paxos_actors::Time;
-use paxos_actors::client::{ClusterSecret, uptime};
-use paxos_app::block_on;
-use paxos_app::exit::Exit;
-use paxos_app::output::Output;
 use rustix::process::{Pid, WaitOptions, getpid, wait};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
@@ -35,13 +31,14 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{Instant, sleep};
 
 use crate::commands::control_group::ControlGroup;
+use crate::commands::process_info::ProcessInfo;
 use crate::commands::process_tree::{ProcessTree, REACTION_TIME};
-use crate::commands::system::{KEEPS_ORPHANS, adopt_orphans, this_program};
+use crate::commands::system::{KEEPS_ORPHANS, adopt_orphans, this_program, uptime};
 
 /// Interval of clock checks. Timers stand still while the machine is suspended.
 pub const CLOCK_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Start the command of `lock run`, and stop all its processes if `lock run` dies
+/// Start the command of a job, and stop all its processes if the supervisor dies
 #[derive(Args, Debug)]
 pub struct GuardProcess {
     /// End of the ttl, in microseconds on the clock of this machine
@@ -57,7 +54,7 @@ pub struct GuardProcess {
     control_group: Option<PathBuf>,
 }
 
-/// What the guard tells `lock run` about the command.
+/// What the guard tells the supervisor about the command.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub enum GuardReport {
     /// It has this process id.
@@ -69,25 +66,20 @@ pub enum GuardReport {
 }
 
 impl GuardProcess {
-    /// Starts the command, and waits until the job has ended.
+    /// Starts the command, and waits until the job has ended. Returns the processes that could not
+    /// be stopped. Needs a runtime with one thread, because it blocks the signals of its thread.
     ///
     /// # Errors
     /// The error of the operating system if the command was not started.
-    pub fn run(&self, output: &Output) -> anyhow::Result<Exit> {
-        block_on(async {
-            self.guard(output).await?;
-            Ok(Exit::Done)
-        })
-    }
-
-    async fn guard(&self, output: &Output) -> io::Result<()> {
+    pub async fn run(&self) -> io::Result<Vec<ProcessInfo>> {
         let socket = net::UnixStream::from(io::stdout().as_fd().try_clone_to_owned()?);
         socket.set_nonblocking(true)?;
         let (ttl_ends, mut reports) = UnixStream::from_std(socket)?.into_split();
         let mut ttl_ends = BufReader::new(ttl_ends).lines();
         let mut children = signal(SignalKind::child())?;
         adopt_orphans();
-        let mut child = hidden_command("child", self.control_group.as_deref())?;
+        let name = env::args_os().next().unwrap_or_default();
+        let mut child = hidden_command(&name, "child", self.control_group.as_deref())?;
         child.args(["--parent", &process::id().to_string()]).stdout(Stdio::null());
         let command = Pid::from_child(&child.spawn()?);
         // Only now, because the command would inherit the mask.
@@ -96,61 +88,61 @@ impl GuardProcess {
 
         let control_group = self.control_group.clone().map(ControlGroup::at);
         let mut tree = ProcessTree::new(getpid(), command, control_group);
-        let mut ttl_end = Time(self.ttl_end);
+        let mut ttl_end = Duration::from_micros(self.ttl_end);
         loop {
             let has_children = reap(&mut tree, &mut reports).await;
             if has_ended(&tree, has_children) {
-                return Ok(());
+                return Ok(Vec::new());
             }
             tokio::select! {
                 // The portable code runs `ps`, and its exit would wake this loop at once.
                 _ = children.recv(), if has_children => {}
                 () = sleep(CLOCK_CHECK_INTERVAL), if !has_children => {}
                 line = ttl_ends.next_line() => match line {
-                    Ok(Some(line)) => ttl_end = line.parse().map_or(ttl_end, Time),
+                    Ok(Some(line)) => ttl_end = line.parse().map_or(ttl_end, Duration::from_micros),
                     Ok(None) | Err(_) => break,
                 },
             }
         }
 
-        // `lock run` has died, so nothing renews the lock.
+        // The supervisor has died, so nothing extends the ttl.
         let kill_at = if self.kill { uptime() } else { ttl_end };
-        stop(&mut tree, kill_at, &mut reports, output).await;
-        Ok(())
+        Ok(stop(&mut tree, kill_at, &mut reports).await)
     }
 }
 
-/// A hidden command of this program, in a process group of its own and without the secret.
+/// A hidden command of this program, in a process group of its own. `ps` shows it as `program`.
 ///
 /// # Errors
 /// If the path of this program is unknown.
-pub fn hidden_command(name: &str, control_group: Option<&Path>) -> io::Result<Command> {
+pub fn hidden_command(
+    program: &OsStr,
+    name: &str,
+    control_group: Option<&Path>,
+) -> io::Result<Command> {
     let mut command = Command::new(this_program()?);
-    command.arg0("lock").arg(name).process_group(0);
-    for name in ClusterSecret::VARIABLES {
-        command.env_remove(name);
-    }
+    command.arg0(program).arg(name).process_group(0);
     if let Some(folder) = control_group {
         command.args([OsStr::new("--control-group"), folder.as_os_str()]);
     }
     Ok(command)
 }
 
-/// Sends SIGTERM to the job if there is time left, and SIGKILL at `kill_at`. Waits for its end.
+/// Sends SIGTERM to the job if there is time left, and SIGKILL at `kill_at`. Waits for its end, or
+/// returns the processes that cannot be stopped.
 async fn stop(
     tree: &mut ProcessTree,
-    kill_at: Time,
+    kill_at: Duration,
     reports: &mut OwnedWriteHalf,
-    output: &Output,
-) {
-    let left = || kill_at.since(uptime());
+) -> Vec<ProcessInfo> {
+    let left = || kill_at.saturating_sub(uptime());
     if !left().is_zero() {
         tree.terminate();
     }
     while !left().is_zero() {
         let has_children = reap(tree, reports).await;
         if has_ended(tree, has_children) {
-            return;
+            return Vec::new();
         }
         sleep(left().min(CLOCK_CHECK_INTERVAL)).await;
     }
@@ -160,10 +152,10 @@ async fn stop(
         sleep(CLOCK_CHECK_INTERVAL).await;
         let has_children = reap(tree, reports).await;
         if has_ended(tree, has_children) {
-            return;
+            return Vec::new();
         }
         if first_kill.elapsed() > REACTION_TIME && tree.is_out_of_reach() {
-            return tree.report_survivors(output);
+            return tree.survivors();
         }
     }
 }
@@ -200,6 +192,6 @@ fn has_ended(tree: &ProcessTree, has_children: bool) -> bool {
 
 async fn report(reports: &mut OwnedWriteHalf, report: GuardReport) {
     let line = format!("{}\n", serde_json::json!(report));
-    // Fails if `lock run` has died.
+    // Fails if the supervisor has died.
     reports.write_all(line.as_bytes()).await.ok();
 }

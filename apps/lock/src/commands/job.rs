@@ -1,4 +1,4 @@
-//! A job as `lock run` sees it: a tree of processes below a [guard](super::guard_process).
+//! A job as its supervisor sees it: a tree of processes below a [guard](super::guard_process).
 
 use std::ffi::OsString;
 use std::io;
@@ -7,7 +7,6 @@ use std::os::unix::process::ExitStatusExt;
 use std::process::{Child, ExitStatus};
 use std::time::Duration;
 
-use paxos_actors::Time;
 use rustix::process::{Pid, Signal, getpid, kill_process};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
 use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
@@ -28,10 +27,15 @@ const TTL_END_PRECISION: Duration = Duration::from_millis(1);
 
 /// What to start.
 pub struct JobSpec {
+    /// The name of this program, under which `ps` shows the guard.
+    pub supervisor_name: &'static str,
     /// The program and its arguments.
     pub line: Vec<OsString>,
     /// Variables in addition to those of this process.
     pub variables: Vec<(&'static str, OsString)>,
+    /// Variables of this process that neither the guard nor the command gets.
+    pub hidden_variables: &'static [&'static str],
+    /// With a control group, processes of other users can be killed too.
     pub control_group: Option<ControlGroup>,
 }
 
@@ -41,10 +45,10 @@ pub struct GuardedJob {
     guard: Child,
     guard_has_died: bool,
     reports: Lines<BufReader<OwnedReadHalf>>,
-    ttl_end: watch::Sender<Time>,
+    ttl_end: watch::Sender<Duration>,
     child_socket: ChildSocket,
     children: unix::Signal,
-    /// Children that this process had before, as `tee` in `lock run ... > >(tee log)`.
+    /// Children that this process had before, as `tee` in `program > >(tee log)`.
     strangers: Vec<ProcessInfo>,
 }
 
@@ -63,13 +67,13 @@ pub enum JobChange {
 
 impl GuardedJob {
     /// Starts the guard, and through it the command. If this process dies, the guard sends SIGKILL
-    /// at `ttl_end`, or immediately with `kills_at_once`.
+    /// when the [uptime](super::system::uptime) is `ttl_end`, or immediately with `kills_at_once`.
     ///
     /// # Errors
     /// The error of the operating system. The command has not started then.
     pub async fn start(
         spec: JobSpec,
-        ttl_end: Time,
+        ttl_end: Duration,
         kills_at_once: bool,
     ) -> io::Result<GuardedJob> {
         // If SIGCHLD is ignored, which is inherited from the parent process, the system reaps
@@ -80,13 +84,21 @@ impl GuardedJob {
         let (mut child_socket, stdin) = ChildSocket::open()?;
         let (socket, stdout) = socket_pair()?;
         let folder = spec.control_group.as_ref().map(ControlGroup::folder);
-        let guard = hidden_command("guard", folder)?
-            .args(["--ttl-end", &ttl_end.0.to_string()])
-            .args(kills_at_once.then_some("--kill"))
-            .envs(spec.variables)
-            .stdin(stdin)
-            .stdout(stdout)
-            .spawn()?;
+        // The block closes the ends of the sockets that belong to the guard. Otherwise this process
+        // would not notice its death.
+        let guard = {
+            let mut guard = hidden_command(spec.supervisor_name.as_ref(), "guard", folder)?;
+            for name in spec.hidden_variables {
+                guard.env_remove(name);
+            }
+            guard
+                .args(["--ttl-end", &ttl_end.as_micros().to_string()])
+                .args(kills_at_once.then_some("--kill"))
+                .envs(spec.variables)
+                .stdin(stdin)
+                .stdout(stdout)
+                .spawn()?
+        };
         let (reports, to_guard) = socket.into_split();
         let mut reports = BufReader::new(reports).lines();
         let command = match next_report(&mut reports).await {
@@ -117,8 +129,8 @@ impl GuardedJob {
     }
 
     /// Tells the guard when the ttl ends.
-    pub fn extend_until(&self, ttl_end: Time) {
-        if ttl_end.since(*self.ttl_end.borrow()) >= TTL_END_PRECISION {
+    pub fn extend_until(&self, ttl_end: Duration) {
+        if ttl_end.saturating_sub(*self.ttl_end.borrow()) >= TTL_END_PRECISION {
             self.ttl_end.send_replace(ttl_end);
         }
     }
@@ -185,9 +197,9 @@ async fn next_report(reports: &mut Lines<BufReader<OwnedReadHalf>>) -> Option<Gu
 }
 
 /// This is a task of its own, so that a stopped guard cannot block the supervision.
-async fn send_ttl_ends(mut ttl_ends: watch::Receiver<Time>, mut guard: OwnedWriteHalf) {
+async fn send_ttl_ends(mut ttl_ends: watch::Receiver<Duration>, mut guard: OwnedWriteHalf) {
     while ttl_ends.changed().await.is_ok() {
-        let line = format!("{}\n", ttl_ends.borrow_and_update().0);
+        let line = format!("{}\n", ttl_ends.borrow_and_update().as_micros());
         // Fails if the guard has ended.
         guard.write_all(line.as_bytes()).await.ok();
     }

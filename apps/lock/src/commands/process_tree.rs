@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use paxos_app::output::Output;
 use rustix::process::{Pid, Signal, getpid, kill_process_group};
 
 use crate::commands::control_group::ControlGroup;
@@ -144,16 +143,11 @@ impl ProcessTree {
         }
     }
 
-    /// Names the processes that SIGKILL cannot reach.
-    pub fn report_survivors(&self, output: &Output) {
+    /// The processes that SIGKILL cannot reach.
+    pub fn survivors(&self) -> Vec<ProcessInfo> {
         let mut survivors = self.processes();
         survivors.retain(ProcessInfo::is_protected);
-        if !survivors.is_empty() {
-            output.message(format_args!(
-                "these processes cannot be stopped: {}; they continue without the lock",
-                ProcessInfo::list(&survivors)
-            ));
-        }
+        survivors
     }
 
     /// The processes from which all others descend.

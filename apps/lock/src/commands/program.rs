@@ -1,4 +1,4 @@
-//! The program of a command: where it is, and why it cannot be started.
+//! The program of a command: where it is, and whether it can be started.
 
 use std::env;
 use std::ffi::OsStr;
@@ -7,12 +7,11 @@ use std::io::{self, Read};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
-use paxos_app::output::Output;
 use rustix::fs::{Access, access};
 use rustix::io::Errno;
 
 /// Exit code of a shell if the program does not exist.
-const NOT_FOUND: u8 = 127;
+pub const NOT_FOUND: u8 = 127;
 /// Exit code of a shell if the program cannot be executed.
 pub const NOT_EXECUTABLE: u8 = 126;
 
@@ -36,16 +35,6 @@ pub fn is_plain_script(path: &Path) -> bool {
     let line = head.split(|byte| *byte == b'\n').next().unwrap_or_default();
     let is_binary = line.starts_with(b"\x7fELF") || line.contains(&0);
     !is_binary && line.strip_prefix(b"#!").is_none_or(|rest| rest.trim_ascii().is_empty())
-}
-
-/// Prints why a program was not started. Returns the exit code that a shell has then.
-pub fn report(name: &OsStr, error: &io::Error) -> u8 {
-    let lacks_loader = error.kind() == io::ErrorKind::NotFound && find(name).is_ok();
-    let cause = if lacks_loader { "a loader or an interpreter is missing: " } else { "" };
-    let text = format!("lock: {} cannot be started: {cause}{error}", name.display());
-    // Like the message of a shell, this one ignores `--quiet`.
-    Output::default().message(text);
-    if error.kind() == io::ErrorKind::NotFound { NOT_FOUND } else { NOT_EXECUTABLE }
 }
 
 /// The first file with this name that passes the check.

@@ -1,7 +1,7 @@
 //! `run`: runs a command only as long as a lock is held.
 
 use std::env;
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
@@ -12,7 +12,7 @@ use clap::{Args, ValueEnum};
 use lock::client::Grant;
 use lock::{AcquireError, AcquireOptions, Guard, LockClient, LockServiceError, Period, Wait};
 use paxos_actors::Client;
-use paxos_actors::client::Variables;
+use paxos_actors::client::{ClusterSecret, Variables};
 use paxos_app::block_on;
 use paxos_app::exit::{Exit, Fault};
 use paxos_app::options::Common;
@@ -28,7 +28,7 @@ use crate::commands::job::JobSpec;
 use crate::commands::job_credential::{CredentialFile, JobIssuer};
 use crate::commands::job_signals::{catch_signals, exit_code};
 use crate::commands::period_options::{PeriodOptions, report_skip};
-use crate::commands::program;
+use crate::commands::program::{self, NOT_EXECUTABLE, NOT_FOUND};
 use crate::commands::shared::{HELD, check_wait_ends, not_acquired};
 use crate::commands::supervision::{CommandEnd, Supervision, Treatment};
 use crate::commands::waiting::{WaitEnd, wait_for_lock};
@@ -156,14 +156,14 @@ impl RunOptions {
         let command = self.command_line();
         // A missing program must not use up the period of `lock once`.
         if let Err(error) = program::find(&command[0]) {
-            return Ok(ExitCode::from(program::report(&command[0], &error)));
+            return Ok(ExitCode::from(report_start_error(&command[0], &error)));
         }
         let mut options = self.lock.options()?;
         options.period = period.map(PeriodOptions::period);
         if period.is_some() && (self.lock.shared || options.wait == Wait::Steal) {
             return Err(Fault::usage("lock once does not support -s and --steal").into());
         }
-        let control_group = ControlGroup::create();
+        let control_group = ControlGroup::create("lock-run");
         if let Some(program) = self.program_of_another_user()
             && control_group.is_none()
         {
@@ -313,7 +313,7 @@ impl RunOptions {
                     output.message(format_args!("{warning}: {refusal}"));
                 }
                 close_briefly(locks, guard).await;
-                Ok(ExitCode::from(program::report(&self.command_line()[0], &error)))
+                Ok(ExitCode::from(report_start_error(&self.command_line()[0], &error)))
             }
         }
     }
@@ -375,7 +375,13 @@ impl RunOptions {
             ("PAXOS_LOCK_SESSION", guard.session().to_string().into()),
         ];
         variables.extend(credential.map(|file| ("PAXOS_CREDENTIAL_FILE", file.path().into())));
-        JobSpec { line: self.command_line(), variables, control_group }
+        JobSpec {
+            supervisor_name: "lock",
+            line: self.command_line(),
+            variables,
+            hidden_variables: &ClusterSecret::VARIABLES,
+            control_group,
+        }
     }
 
     async fn release(&self, guard: Guard, output: &Output, code: u8) -> anyhow::Result<ExitCode> {
@@ -403,4 +409,13 @@ async fn close_briefly(locks: &LockClient, guard: Guard) {
 /// A cancelled call has used up its session, so the release may need two commands.
 fn release_timeout(locks: &LockClient) -> Duration {
     RELEASE_TIMEOUT.max(6 * locks.client().round_trip())
+}
+
+/// Prints why a program was not started. Returns the exit code that a shell has then.
+fn report_start_error(name: &OsStr, error: &io::Error) -> u8 {
+    let lacks_loader = error.kind() == io::ErrorKind::NotFound && program::find(name).is_ok();
+    let cause = if lacks_loader { "a loader or an interpreter is missing: " } else { "" };
+    let text = format!("lock: {} cannot be started: {cause}{error}\n", name.display());
+    internal::write(escape_text(&text).into_owned());
+    if error.kind() == io::ErrorKind::NotFound { NOT_FOUND } else { NOT_EXECUTABLE }
 }

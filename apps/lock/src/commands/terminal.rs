@@ -1,5 +1,5 @@
-//! The terminal, which one process group at a time can use: the foreground process group. `lock
-//! run` gives it to its command, as a shell does.
+//! The terminal, which one process group at a time can use: the foreground process group. The
+//! supervisor gives it to its command, as a shell does.
 
 use std::fs::File;
 use std::io;

@@ -9,18 +9,19 @@ use std::process::ExitStatus;
 use std::time::Duration;
 
 use lock::{Guard, Loss};
-use paxos_actors::Time;
-use paxos_actors::client::uptime;
+use paxos_app::block_on;
+use paxos_app::exit::Exit;
 use paxos_app::output::Output;
 use rustix::process::Signal;
 use tokio::sync::mpsc::Receiver;
 use tokio::time::{Instant, sleep_until};
 
-use crate::commands::guard_process::CLOCK_CHECK_INTERVAL;
+use crate::commands::guard_process::{CLOCK_CHECK_INTERVAL, GuardProcess};
 use crate::commands::job::{GuardedJob, JobChange, JobSpec};
 use crate::commands::job_signals::{self, ENDING_SIGNALS, catch_server_signals, exit_code};
 use crate::commands::process_info::ProcessInfo;
 use crate::commands::process_tree::{ProcessTree, REACTION_TIME};
+use crate::commands::system::uptime;
 use crate::commands::terminal::{Terminal, has_job_control};
 
 /// After the command has ended, its helpers get this long to write their last output.
@@ -205,7 +206,7 @@ impl<'a> Supervision<'a> {
         }
         match self.stage {
             Stage::Killing(since) if now >= since + REACTION_TIME => {
-                self.tree().report_survivors(self.output);
+                report_survivors(&self.tree().survivors(), self.output);
                 self.stage = Stage::Surviving(now);
             }
             Stage::Killing(_) => self.job.kill(),
@@ -319,13 +320,33 @@ impl<'a> Supervision<'a> {
     }
 }
 
+/// The hidden command `guard`.
+///
+/// # Errors
+/// The error of the operating system if the command was not started.
+pub fn run_guard(guard: &GuardProcess, output: &Output) -> anyhow::Result<Exit> {
+    block_on(async {
+        report_survivors(&guard.run().await?, output);
+        Ok(Exit::Done)
+    })
+}
+
+fn report_survivors(survivors: &[ProcessInfo], output: &Output) {
+    if !survivors.is_empty() {
+        output.message(format_args!(
+            "these processes cannot be stopped: {}; they continue without the lock",
+            ProcessInfo::list(survivors)
+        ));
+    }
+}
+
 /// The status of a process that SIGKILL has ended.
 fn killed() -> ExitStatus {
     ExitStatus::from_raw(Signal::KILL.as_raw())
 }
 
 /// The end of the ttl on the clock of this machine. A delay in this function makes it earlier.
-fn ttl_end(guard: &Guard) -> Time {
+fn ttl_end(guard: &Guard) -> Duration {
     let now = uptime();
-    now.after(guard.left())
+    now.saturating_add(guard.left())
 }

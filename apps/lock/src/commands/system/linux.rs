@@ -9,11 +9,15 @@ use rustix::process::{
     Pid, Signal, WaitOptions, getpgid, getpid, set_child_subreaper,
     set_parent_process_death_signal, waitpid,
 };
+use rustix::time::ClockId;
 
 use crate::commands::process_info::ProcessInfo;
 
 /// Whether [`adopt_orphans`] has an effect.
 pub const KEEPS_ORPHANS: bool = true;
+
+/// Only this clock advances while the machine is suspended.
+pub const UPTIME_CLOCK: ClockId = ClockId::Boottime;
 
 /// The process with this id.
 pub fn process(id: i32) -> Option<ProcessInfo> {

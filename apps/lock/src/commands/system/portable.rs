@@ -1,18 +1,22 @@
 //! Other Unix systems: `ps` lists the processes, and nothing ties them to this one. So a process is
 //! lost from view once it has left the process group of the command and its parent has ended.
 
+use std::env;
 use std::io;
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
 use nix::unistd::{self, getsid};
-use paxos_actors::client::ClusterSecret;
 use rustix::process::Pid;
+use rustix::time::ClockId;
 
 use crate::commands::process_info::ProcessInfo;
 
 pub const KEEPS_ORPHANS: bool = false;
+
+/// On macOS, this clock advances while the machine is suspended.
+pub const UPTIME_CLOCK: ClockId = ClockId::Monotonic;
 
 /// The process with this id.
 pub fn process(id: i32) -> Option<ProcessInfo> {
@@ -36,21 +40,22 @@ pub fn die_with_parent() -> io::Result<()> {
     Ok(())
 }
 
+/// The numbers of the signals for servers that not every system has.
 pub fn further_signals() -> impl Iterator<Item = i32> {
     std::iter::empty()
 }
 
 pub fn this_program() -> io::Result<PathBuf> {
-    std::env::current_exe()
+    env::current_exe()
 }
 
 fn list() -> io::Result<Vec<ProcessInfo>> {
     let mut ps = Command::new("ps");
     // With `comm`, macOS would give a path, or a name in parentheses if the process has just ended.
     let columns = ["pid=", "ppid=", "pgid=", "stat=", "ucomm="];
-    for name in ClusterSecret::VARIABLES {
-        ps.env_remove(name);
-    }
+    // The variables of the supervisor may contain secrets.
+    let is_needed = |name: &str| matches!(name, "PATH" | "LANG" | "LC_ALL" | "LC_CTYPE");
+    ps.env_clear().envs(env::vars_os().filter(|(name, _)| name.to_str().is_some_and(is_needed)));
     ps.arg("-A").args(columns.map(|column| ["-o", column]).concat());
     // In a group of its own, Ctrl-Z does not stop it while this process waits for it.
     let ps = ps.process_group(0).stdin(Stdio::null()).stdout(Stdio::piped()).spawn()?;
@@ -58,7 +63,8 @@ fn list() -> io::Result<Vec<ProcessInfo>> {
     Ok(text.lines().filter_map(parse).filter(|process| !is_listing(process)).collect())
 }
 
-/// `lock run` and its guard both run `ps`. Neither may take that of the other for part of the job.
+/// The supervisor and its guard both run `ps`. Neither may take that of the other for part of the
+/// job.
 fn is_listing(process: &ProcessInfo) -> bool {
     process.id == process.group && process.name == "ps"
 }
