@@ -15,12 +15,11 @@ use paxos_app::Program;
 use paxos_app::output::Output;
 
 use lock::LockServiceV2;
+use lock_job::{Child, GuardProcess};
 
 use crate::commands::acquire::AcquireLock;
-use crate::commands::child::Child;
 use crate::commands::demo;
 use crate::commands::fence::Fence;
-use crate::commands::guard_process::GuardProcess;
 use crate::commands::list::ListLocks;
 use crate::commands::once::RunOnce;
 use crate::commands::queue::ShowQueue;

@@ -7,7 +7,7 @@ use std::path::Path;
 use crate::repository::{assert_none, code, root, rust_files};
 
 /// The folders of the libraries. The simulator is a test: its files share one simulated world.
-const LIBRARIES: [&str; 17] = [
+const LIBRARIES: [&str; 18] = [
     "paxos-core",
     "paxos-net",
     "paxos-actors",
@@ -21,6 +21,7 @@ const LIBRARIES: [&str; 17] = [
     "apps/leadership/traces",
     "apps/load",
     "apps/lock",
+    "apps/lock/job",
     "apps/sql",
     "tests/machines",
     "tests/testkit",

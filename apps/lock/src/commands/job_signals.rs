@@ -3,12 +3,11 @@
 use std::io;
 use std::process::{Command, Stdio};
 
+use lock_job::further_signals;
 use paxos_app::exit::Signals;
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc::{Receiver, Sender, channel};
-
-use crate::commands::system;
 
 /// Signals with which a terminal or a supervisor ends a job.
 pub const ENDING_SIGNALS: [Signal; 4] = [Signal::INT, Signal::TERM, Signal::HUP, Signal::QUIT];
@@ -41,7 +40,7 @@ pub fn catch_signals() -> io::Result<Receiver<Signal>> {
 /// Receives the numbers of the signals that each server defines for itself.
 pub fn catch_server_signals() -> Receiver<i32> {
     let (sender, signals) = channel(1);
-    for number in SERVER_SIGNALS.map(Signal::as_raw).into_iter().chain(system::further_signals()) {
+    for number in SERVER_SIGNALS.map(Signal::as_raw).into_iter().chain(further_signals()) {
         // An emulator or a debugger may reserve a real-time signal.
         catch(number, number, sender.clone()).ok();
     }

@@ -11,6 +11,8 @@ use std::time::Duration;
 use clap::{Args, ValueEnum};
 use lock::client::Grant;
 use lock::{AcquireError, AcquireOptions, Guard, LockClient, LockServiceError, Period, Wait};
+use lock_job::program::{self, NOT_EXECUTABLE, NOT_FOUND};
+use lock_job::{ControlGroup, JobSpec};
 use paxos_actors::Client;
 use paxos_actors::client::{ClusterSecret, Variables};
 use paxos_app::block_on;
@@ -23,12 +25,9 @@ use tokio::sync::mpsc::Receiver;
 use tokio::time::timeout;
 
 use crate::commands::acquire_options::LockOptions;
-use crate::commands::control_group::ControlGroup;
-use crate::commands::job::JobSpec;
 use crate::commands::job_credential::{CredentialFile, JobIssuer};
 use crate::commands::job_signals::{catch_signals, exit_code};
 use crate::commands::period_options::{PeriodOptions, report_skip};
-use crate::commands::program::{self, NOT_EXECUTABLE, NOT_FOUND};
 use crate::commands::shared::{HELD, check_wait_ends, not_acquired};
 use crate::commands::supervision::{CommandEnd, Supervision, Treatment};
 use crate::commands::waiting::{WaitEnd, wait_for_lock};
@@ -415,7 +414,8 @@ fn release_timeout(locks: &LockClient) -> Duration {
 fn report_start_error(name: &OsStr, error: &io::Error) -> u8 {
     let lacks_loader = error.kind() == io::ErrorKind::NotFound && program::find(name).is_ok();
     let cause = if lacks_loader { "a loader or an interpreter is missing: " } else { "" };
-    let text = format!("lock: {} cannot be started: {cause}{error}\n", name.display());
-    internal::write(escape_text(&text).into_owned());
+    let text = format!("lock: {} cannot be started: {cause}{error}", name.display());
+    // Like the message of a shell, this one ignores `--quiet`.
+    Output::default().message(text);
     if error.kind() == io::ErrorKind::NotFound { NOT_FOUND } else { NOT_EXECUTABLE }
 }

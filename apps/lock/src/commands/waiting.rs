@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use lock::client::{Grant, LockWaiter, OpenSession};
 use lock::{AcquireError, AcquireOptions, LockClient, LockServiceError};
+use lock_job::terminal;
 use paxos_app::output::Output;
 use rustix::process::Signal;
 use tokio::sync::mpsc::Receiver;
 use tokio::time::timeout;
 
 use crate::commands::shared::show_holder_later;
-use crate::commands::terminal;
 
 /// Time limit for closing a session, or six round trips if that is longer: a cancelled call has
 /// used up its session in the cluster, so closing may need two commands.

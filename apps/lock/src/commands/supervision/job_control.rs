@@ -4,15 +4,12 @@ use std::thread;
 use std::time::Duration;
 
 use lock::Loss;
+use lock_job::terminal::{self, Terminal, has_job_control};
+use lock_job::{ProcessInfo, REACTION_TIME, in_group, own_group};
 use rustix::process::{Signal, kill_current_process_group};
 use tokio::time::Instant;
 
 use super::Supervision;
-use crate::commands::process_info::ProcessInfo;
-use crate::commands::process_tree::REACTION_TIME;
-use crate::commands::processes::{in_group, own_group};
-use crate::commands::system;
-use crate::commands::terminal::{self, Terminal, has_job_control};
 
 /// How long all processes of a command may take to stop after Ctrl-Z. On a busy machine, a signal
 /// takes effect late.
@@ -25,7 +22,7 @@ impl Supervision<'_> {
     /// Handles that a signal has stopped the command.
     pub(super) fn stopped(&mut self, signal: Signal) {
         let id = self.tree().command().as_raw_nonzero().get();
-        if !system::process(id).is_some_and(|command| command.is_stopped()) {
+        if !lock_job::process(id).is_some_and(|command| command.is_stopped()) {
             // It was continued in the meantime.
             return;
         }

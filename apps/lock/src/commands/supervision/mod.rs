@@ -9,6 +9,11 @@ use std::process::ExitStatus;
 use std::time::Duration;
 
 use lock::{Guard, Loss};
+use lock_job::terminal::{Terminal, has_job_control};
+use lock_job::{
+    CLOCK_CHECK_INTERVAL, GuardProcess, GuardedJob, JobChange, JobSpec, ProcessInfo, ProcessTree,
+    REACTION_TIME, uptime,
+};
 use paxos_app::block_on;
 use paxos_app::exit::Exit;
 use paxos_app::output::Output;
@@ -16,13 +21,7 @@ use rustix::process::Signal;
 use tokio::sync::mpsc::Receiver;
 use tokio::time::{Instant, sleep_until};
 
-use crate::commands::guard_process::{CLOCK_CHECK_INTERVAL, GuardProcess};
-use crate::commands::job::{GuardedJob, JobChange, JobSpec};
 use crate::commands::job_signals::{self, ENDING_SIGNALS, catch_server_signals, exit_code};
-use crate::commands::process_info::ProcessInfo;
-use crate::commands::process_tree::{ProcessTree, REACTION_TIME};
-use crate::commands::system::uptime;
-use crate::commands::terminal::{Terminal, has_job_control};
 
 /// After the command has ended, its helpers get this long to write their last output.
 const LAST_OUTPUT_TIME: Duration = Duration::from_secs(1);

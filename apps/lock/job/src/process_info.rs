@@ -8,13 +8,17 @@ use rustix::process::{Pid, Signal, getpgid, kill_process, test_kill_process};
 /// A process at one moment. Two of them are equal if they describe the same process.
 #[derive(Clone, Debug)]
 pub struct ProcessInfo {
+    /// Its process id.
     pub id: i32,
     /// Its name; on Linux, the first 15 bytes.
     pub name: String,
     /// The letter that `ps` shows.
     pub state: char,
+    /// The id of its parent.
     pub parent: i32,
+    /// The id of its process group.
     pub group: i32,
+    /// The id of its session; 0 if that is not known.
     pub session: i32,
 }
 

@@ -11,7 +11,7 @@ use rustix::process::{
 };
 use rustix::time::ClockId;
 
-use crate::commands::process_info::ProcessInfo;
+use crate::process_info::ProcessInfo;
 
 /// Whether [`adopt_orphans`] has an effect.
 pub const KEEPS_ORPHANS: bool = true;

@@ -4,8 +4,8 @@ use std::collections::{BTreeSet, VecDeque};
 
 use rustix::process::{Pid, getpid};
 
-use crate::commands::process_info::ProcessInfo;
-use crate::commands::system;
+use crate::process_info::ProcessInfo;
+use crate::system;
 
 /// Limits the walks of [`with_orphans`], because a job may keep starting processes.
 const WALKS_MAX: usize = 4;

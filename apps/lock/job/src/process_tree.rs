@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use rustix::process::{Pid, Signal, getpid, kill_process_group};
 
-use crate::commands::control_group::ControlGroup;
-use crate::commands::process_info::ProcessInfo;
-use crate::commands::processes::{children_of, in_group, with_descendants, with_orphans};
-use crate::commands::system::KEEPS_ORPHANS;
+use crate::control_group::ControlGroup;
+use crate::process_info::ProcessInfo;
+use crate::processes::{children_of, in_group, with_descendants, with_orphans};
+use crate::system::KEEPS_ORPHANS;
 
 /// A process of another user that outlasts SIGKILL by this time cannot be stopped.
 pub const REACTION_TIME: Duration = Duration::from_secs(1);

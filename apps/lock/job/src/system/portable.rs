@@ -11,7 +11,7 @@ use nix::unistd::{self, getsid};
 use rustix::process::Pid;
 use rustix::time::ClockId;
 
-use crate::commands::process_info::ProcessInfo;
+use crate::process_info::ProcessInfo;
 
 pub const KEEPS_ORPHANS: bool = false;
 

@@ -30,10 +30,10 @@ use tokio::net::unix::OwnedWriteHalf;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{Instant, sleep};
 
-use crate::commands::control_group::ControlGroup;
-use crate::commands::process_info::ProcessInfo;
-use crate::commands::process_tree::{ProcessTree, REACTION_TIME};
-use crate::commands::system::{KEEPS_ORPHANS, adopt_orphans, this_program, uptime};
+use crate::control_group::ControlGroup;
+use crate::process_info::ProcessInfo;
+use crate::process_tree::{ProcessTree, REACTION_TIME};
+use crate::system::{KEEPS_ORPHANS, adopt_orphans, this_program, uptime};
 
 /// Interval of clock checks. Timers stand still while the machine is suspended.
 pub const CLOCK_CHECK_INTERVAL: Duration = Duration::from_millis(100);

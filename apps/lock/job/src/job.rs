@@ -14,13 +14,13 @@ use tokio::signal::unix::{self, SignalKind, signal};
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-use crate::commands::child::{ChildSocket, socket_pair};
-use crate::commands::control_group::ControlGroup;
-use crate::commands::guard_process::{CLOCK_CHECK_INTERVAL, GuardReport, hidden_command};
-use crate::commands::process_info::ProcessInfo;
-use crate::commands::process_tree::ProcessTree;
-use crate::commands::processes::children_of;
-use crate::commands::system::{adopt_orphans, reap_orphans};
+use crate::child::{ChildSocket, socket_pair};
+use crate::control_group::ControlGroup;
+use crate::guard_process::{CLOCK_CHECK_INTERVAL, GuardReport, hidden_command};
+use crate::process_info::ProcessInfo;
+use crate::process_tree::ProcessTree;
+use crate::processes::children_of;
+use crate::system::{adopt_orphans, reap_orphans};
 
 /// The guard learns of no smaller change of the end of the ttl. Each reading of it differs a bit.
 const TTL_END_PRECISION: Duration = Duration::from_millis(1);

@@ -9,7 +9,7 @@ use nix::unistd::{getpgrp, getsid};
 use rustix::process::{Pid, getpid, getppid, kill_process};
 use rustix::termios::{OptionalActions, Termios, tcgetattr, tcgetpgrp, tcsetattr, tcsetpgrp};
 
-use crate::commands::{processes, system};
+use crate::{processes, system};
 
 /// The terminal that controls this process.
 pub struct Terminal {

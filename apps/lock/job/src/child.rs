@@ -29,9 +29,9 @@ use rustix::stdio::{dup2_stdin, dup2_stdout};
 use signal_hook::consts::SIGPIPE;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use crate::commands::control_group::join;
-use crate::commands::program::{self, NOT_EXECUTABLE};
-use crate::commands::system::die_with_parent;
+use crate::control_group::join;
+use crate::program::{self, NOT_EXECUTABLE};
+use crate::system::die_with_parent;
 
 /// Replace this process with the command, and have the system kill it when its guard dies
 #[derive(Args, Debug)]
