@@ -57,7 +57,8 @@ const CHECK_EVERY: Duration = Duration::from_millis(250);
 /// is 1 s. One check is not enough: after a pause of the whole process every write looks late.
 const STALLED_CHECKS: u32 = 4;
 
-/// The interval at which retained segments are compared with their holds and the free space.
+/// The interval at which retained segments are compared with their [holds](crate::log::RetainedLog)
+/// and the free space.
 const REVIEW_EVERY: Duration = Duration::from_secs(1);
 
 /// Receives writes and passes them to the writer.

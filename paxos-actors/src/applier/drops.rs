@@ -1,4 +1,4 @@
-//! Connects the gate of the replica to the peers, the upkeep and the snapshot store.
+//! Connects the [gate](DropGate) of the replica to the peers, the upkeep and the snapshot store.
 
 use std::sync::Arc;
 
@@ -15,7 +15,8 @@ use crate::runtime::service::ApplyError;
 use crate::runtime::stuck_call::StuckCall;
 
 impl Applier {
-    /// Passes a message of another replica to the gate. The driver then tries further steps.
+    /// Passes a message of another replica to the [gate](DropGate). The driver then tries further
+    /// steps.
     ///
     /// # Errors
     /// If the gate cannot store what it learns.
@@ -31,10 +32,10 @@ impl Applier {
         Ok(())
     }
 
-    /// Polls the gate if it needs that and no timer will, and reports its wait.
+    /// Polls the [gate](DropGate) if it needs that and no timer will, and reports its wait.
     ///
     /// # Errors
-    /// If the gate cannot store its note.
+    /// If the gate cannot store its [note](paxos_core::internal::SlotNote).
     pub(crate) fn poll_gate(&mut self, host: &mut dyn ApplyHost) -> Result<(), ApplyError> {
         let framework = self.replica.framework_version();
         if !self.will_poll() && self.gate().needs_polls(framework) {
@@ -60,7 +61,7 @@ impl Applier {
         Ok(())
     }
 
-    /// The gate of the replica.
+    /// The [gate](DropGate) of the replica.
     pub fn gate(&self) -> &DropGate {
         self.runner.gate()
     }

@@ -5,8 +5,8 @@
 //! record also outlasts an abort or a stack overflow. The next start finds it, and stays before the
 //! slot for a while, with an intact replica.
 //!
-//! Invariant: the record only delays a slot, and the gate never learns of it. It needs no sync, and
-//! errors of its file are only logged.
+//! Invariant: the record only delays a slot, and the [gate](paxos_core::internal::DropGate) never
+//! learns of it. It needs no sync, and errors of its file are only logged.
 
 use std::time::Duration;
 

@@ -16,8 +16,8 @@ const SPARE_ENTRIES: usize = 64;
 /// The chosen values that wait for the replica, and a fetched state before them.
 ///
 /// A verdict or a seal follows all values that wait for it, so the node must learn any number of
-/// them. The gate needs each value only once. So this queue *evicts* the values that the log has,
-/// and reads them again when the replica reaches them.
+/// them. The [gate](paxos_core::internal::DropGate) needs each value only once. So this queue
+/// *evicts* the values that the log has, and reads them again when the replica reaches them.
 #[derive(Debug)]
 pub struct HeldEffects {
     /// In the order of their slots. Only the first one can be an [`Effect::Restore`].

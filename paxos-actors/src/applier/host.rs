@@ -14,7 +14,8 @@ pub trait ApplyHost {
     /// The clock of the node.
     fn now(&self) -> Time;
 
-    /// Whether the node knows a leader, which could take a proposal of the gate.
+    /// Whether the node knows a leader, which could take a proposal of the
+    /// [gate](paxos_core::internal::DropGate).
     fn has_leader(&self) -> bool;
 
     /// The store that makes the state durable.
@@ -81,7 +82,7 @@ pub enum ApplyOutput {
 /// A timer of an [`Applier`](super::Applier). At most one of each kind runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ApplyTimer {
-    /// The gate repeats its questions and proposals.
+    /// The [gate](paxos_core::internal::DropGate) repeats its questions and proposals.
     PollGate,
     /// The replica has reached values that it has evicted, and reads them from the log.
     ReadPage,

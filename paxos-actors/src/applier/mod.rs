@@ -46,10 +46,10 @@ const KEY_WARNING_INTERVAL: Duration = Duration::from_secs(60);
 ///
 /// Invariants:
 ///
-/// 1. The gate sees each chosen value once, in order. At a start, it sees all of them before the
-///    first slot runs.
-/// 2. The check of the store and the note of the gate precede every reply, answer, event, commit
-///    and snapshot that contains a slot.
+/// 1. The [gate](paxos_core::internal::DropGate) sees each chosen value once, in order. At a start,
+///    it sees all of them before the first slot runs.
+/// 2. The check of the store and the [note](paxos_core::internal::SlotNote) of the gate precede
+///    every reply, answer, event, commit and snapshot that contains a slot.
 /// 3. After an error, the driver does not read the replica again, and does not close the note.
 /// 4. The snapshot store knows a drop before it gets the value of that slot.
 /// 5. A fetched state replaces all values that wait before it.
@@ -105,7 +105,7 @@ impl Applier {
     /// Takes the next effect of the learner.
     ///
     /// # Errors
-    /// If the gate cannot store what it learns from the value.
+    /// If the [gate](paxos_core::internal::DropGate) cannot store what it learns from the value.
     pub fn push(&mut self, effect: Effect, host: &mut dyn ApplyHost) -> Result<(), ApplyError> {
         if let Effect::Apply { slot, value } = &effect
             && !host.has_stopped()
@@ -164,8 +164,8 @@ impl Applier {
         host.store().save_if_due(&mut *self.replica, &mut self.snapshot_schedule)
     }
 
-    /// Polls the gate, asks for the next page of evicted values, and answers the queries and
-    /// watchers for which the replica is new enough.
+    /// Polls the [gate](paxos_core::internal::DropGate), asks for the next page of evicted values,
+    /// and answers the queries and watchers for which the replica is new enough.
     ///
     /// # Errors
     /// If the store or the disk fails.
@@ -198,8 +198,8 @@ impl Applier {
         Ok(false)
     }
 
-    /// Lets the store and the gate use disk space that has become free. Call it once a second, and
-    /// then try the values that wait.
+    /// Lets the store and the [gate](paxos_core::internal::DropGate) use disk space that has become
+    /// free. Call it once a second, and then try the values that wait.
     ///
     /// # Errors
     /// If the store or the disk fails.
@@ -219,7 +219,8 @@ impl Applier {
         &*self.replica
     }
 
-    /// The replica, its gate and its snapshot schedule, for calls that run no slot.
+    /// The replica, its [gate](paxos_core::internal::DropGate) and its snapshot schedule, for calls
+    /// that run no slot.
     pub fn parts(&mut self) -> ApplierParts<'_> {
         ApplierParts {
             replica: &mut *self.replica,
@@ -313,7 +314,8 @@ impl Applier {
         host.send(ApplyOutput::Upkeep(UpkeepInput::Keys(Box::new(usage))));
     }
 
-    /// After a fork, values are discarded, so the gate is not asked.
+    /// After a fork, values are discarded, so the [gate](paxos_core::internal::DropGate) is not
+    /// asked.
     fn may_continue(&mut self, host: &mut dyn ApplyHost) -> Result<bool, ApplyError> {
         match self.held.first() {
             None => Ok(false),
@@ -337,7 +339,8 @@ impl Applier {
         host.begin_call();
         let applied = self.runner.run(&mut *self.replica, slot, &value, host)?;
         self.check_store(host)?;
-        // The note is a write, and a stalled disk is no fault of the service.
+        // The [note](paxos_core::internal::SlotNote) is a write, and a stalled disk is no fault of
+        // the service.
         host.end_call();
         self.runner.complete(slot)?;
         host.begin_call();
@@ -417,7 +420,7 @@ impl fmt::Debug for Applier {
 pub struct ApplierParts<'a> {
     /// The replica.
     pub replica: &'a mut dyn AnyReplica,
-    /// Its gate.
+    /// Its [gate](paxos_core::internal::DropGate).
     pub gate: &'a mut StoredGate,
     /// The applied values that no snapshot contains yet.
     pub snapshot_schedule: &'a mut SnapshotSchedule,

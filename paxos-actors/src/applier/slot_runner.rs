@@ -1,4 +1,5 @@
-//! Runs slots as the [`DropGate`] allows, and logs holds and drops.
+//! Runs slots as the [`DropGate`] allows, and logs [holds](paxos_core::internal::SlotHold) and
+//! drops.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -25,7 +26,7 @@ pub(super) struct SlotRunner {
     hooks: Option<HookWatch>,
     /// Whether the slot that was admitted last is watched.
     is_watched: bool,
-    /// This run has logged a hold, and is not past its slot yet.
+    /// This run has logged a [hold](paxos_core::internal::SlotHold), and is not past its slot yet.
     has_logged_hold: bool,
     /// An earlier run has logged the drops below this slot.
     replays_below: Slot,
@@ -77,7 +78,8 @@ impl SlotRunner {
         self.hooks.as_ref()?.failure(next)
     }
 
-    /// Passes a chosen value to the gate. The value may drop a command of an earlier slot.
+    /// Passes a chosen value to the [gate](DropGate). The value may drop a command of an earlier
+    /// slot.
     pub(super) fn on_chosen(&mut self, slot: Slot, value: &Value) -> Result<(), DiskError> {
         self.stored.update(|gate| gate.on_chosen(slot, value))
     }

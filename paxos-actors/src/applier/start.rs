@@ -19,12 +19,14 @@ use crate::log::{Disk, DiskError, Log, OpenError};
 use crate::runtime::service::{ApplyError, BoxedReplica};
 use crate::runtime::supervision::KeptEvents;
 
-/// The gate of a starting node, before its replica exists.
+/// The [gate](paxos_core::internal::DropGate) of a starting node, before its replica exists.
 pub struct OpenedGate(SlotRunner);
 
 impl OpenedGate {
-    /// Reads the note and the ledger. Without a disk, the gate agrees to no drop. With `hooks`, the
-    /// replica waits before a slot in which a hook keeps failing.
+    /// Reads the [note](paxos_core::internal::SlotNote) and the
+    /// [ledger](paxos_core::internal::DropLedger). Without a disk, the
+    /// [gate](paxos_core::internal::DropGate) agrees to no drop. With `hooks`, the replica waits
+    /// before a slot in which a hook keeps failing.
     ///
     /// # Errors
     /// If the disk fails, or if the ledger is lost.
@@ -41,7 +43,7 @@ impl Applier {
     /// Takes the replica that a node has restored from its newest snapshot or commit.
     ///
     /// # Errors
-    /// If the gate cannot store the drops of that state.
+    /// If the [gate](paxos_core::internal::DropGate) cannot store the drops of that state.
     pub fn new(
         replica: BoxedReplica,
         OpenedGate(mut runner): OpenedGate,
@@ -75,9 +77,9 @@ impl Applier {
         self.watches.keep_events_in(kept);
     }
 
-    /// The first pass over the chosen values of the log: the gate must know all verdicts before
-    /// the first slot runs. Afterwards the learner knows all these slots, and those that precede a
-    /// fork wait for [`replay`](Self::replay).
+    /// The first pass over the chosen values of the log: the [gate](paxos_core::internal::DropGate)
+    /// must know all verdicts before the first slot runs. Afterwards the learner knows all these
+    /// slots, and those that precede a fork wait for [`replay`](Self::replay).
     ///
     /// # Errors
     /// Disk errors, and damage.

@@ -30,7 +30,7 @@ use super::state::ServerState;
 pub(super) struct KeyedAttempt {
     /// An invalid key fails only the commands.
     keys: Result<RequestKeys, HttpError>,
-    /// Has the identity of the sender. Its queries do not count for the basis.
+    /// Has the identity of the sender. Its queries do not count for the [basis](CommandBasis).
     client: Client,
     basis: SharedBasis,
     /// The number of the next command. The lock keeps the commands in order.
@@ -47,7 +47,8 @@ struct Knowledge {
     has_effect: bool,
     /// Whether a further command was sent, and may yet run.
     is_in_doubt: bool,
-    /// While the basis is this one, no other attempt is ahead, and the answer needs no lookup.
+    /// While the [basis](CommandBasis) is this one, no other attempt is ahead, and the answer needs
+    /// no lookup.
     complete_at: Option<CommandBasis>,
 }
 

@@ -51,7 +51,8 @@ impl RequestKeys {
     /// The form of a new key, followed by those that an earlier attempt may have used instead. All
     /// have the same text in the log, so the command runs under at most one of them.
     ///
-    /// Stored keys outlive an upgrade. Older ones have no basis, or include the cache buster.
+    /// Stored keys outlive an upgrade. Older ones have no
+    /// [basis](paxos_core::internal::CommandBasis), or include the cache buster.
     pub(super) fn forms(&self, number: u32, inputs: &SharedBasis) -> Vec<IdempotencyKey> {
         let [short, whole] = self.plain_forms(number);
         let basis = inputs.current();
@@ -69,7 +70,8 @@ impl RequestKeys {
         forms
     }
 
-    /// The forms without a basis: first without the cache buster, then with it.
+    /// The forms without a [basis](paxos_core::internal::CommandBasis): first without the cache
+    /// buster, then with it.
     pub(super) fn plain_forms(&self, number: u32) -> [IdempotencyKey; 2] {
         let short = self.key(number, &self.short_url);
         let whole =

@@ -14,12 +14,12 @@ pub(crate) const REPORT_PREFIX: &str = "failed-";
 /// The hook in which the last run has failed. Release 0.4.0 takes it for one of the reports.
 pub(crate) const HOOK_RECORD: &str = "failed-hook.json";
 
-/// The size of the note. It lies within one sector.
+/// The size of the [note](SlotNote). It lies within one sector.
 pub(super) const NOTE_BYTES: usize = 64;
 
 const CHECKSUM_BYTES: usize = 4;
 
-/// The content of the file with the note.
+/// The content of the file with the [note](SlotNote).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct NoteFile {
     pub(super) note: SlotNote,

@@ -1,4 +1,5 @@
-//! Keeps the note and the ledger of a [`DropGate`] in the data directory.
+//! Keeps the [note](SlotNote) and the [ledger](paxos_core::internal::DropLedger) of a [`DropGate`]
+//! in the data directory.
 
 use paxos_core::internal::{DropGate, FoundNote, GateDecision, GateOptions, Life, SlotNote};
 use paxos_core::{Configurations, FrameworkVersion, Slot};
@@ -45,7 +46,8 @@ impl StoredGate {
         }
         stored.disk = Some(disk);
         match stored.store_ledger() {
-            // No peer knows the new hold, and a corrected program must be able to start.
+            // No peer knows the new [hold](paxos_core::internal::SlotHold), and a corrected program
+            // must be able to start.
             Err(error) if error.is_no_space() && options.consents => {
                 return Self::open(stored.disk, GateOptions { consents: false, ..options });
             }
@@ -126,7 +128,8 @@ impl StoredGate {
         let result = call(&mut self.gate);
         let written = self.file;
         match self.store_ledger() {
-            // Holds begin only at a start. Later changes are facts that a restart can learn again.
+            // [Holds](paxos_core::internal::SlotHold) begin only at a start. Later changes are
+            // facts that a restart can learn again.
             Err(error) if error.is_no_space() => return Ok(result),
             outcome => outcome?,
         }
@@ -216,7 +219,7 @@ impl StoredGate {
 }
 
 /// Makes the note of a stopped node blame no command. The next run then watches its first new slot
-/// again. This is always safe, because it only prevents a hold.
+/// again. This is always safe, because it only prevents a [hold](paxos_core::internal::SlotHold).
 pub(crate) fn clear_blame(disk: &mut dyn Disk) -> Result<(), OpenError> {
     let stored = read_if_present(disk, NOTE)?.and_then(|bytes| drop_files::decode(&bytes));
     let Some(mut file): Option<NoteFile> = stored else { return Ok(()) };

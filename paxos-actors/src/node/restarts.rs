@@ -44,8 +44,9 @@ impl RestartPause {
     /// Whether a further panic in the same process stems from something that an earlier one has
     /// broken. A restart within that process would then blame valid commands.
     ///
-    /// The first panic never counts, whatever its text. So each new process gets as far as a hold,
-    /// and a command that only quotes such a text is still dropped.
+    /// The first panic never counts, whatever its text. So each new process gets as far as a
+    /// [hold](paxos_core::internal::SlotHold), and a command that only quotes such a text is still
+    /// dropped.
     pub(super) fn explains(self, slot: Slot, panic: &str) -> bool {
         // This process has completed each slot below that of the earlier failure.
         slot < self.slot || POISON_TEXTS.iter().any(|text| panic.contains(text))

@@ -65,7 +65,8 @@ impl StoppedNode {
         service.check_runs(&identity.genesis.service, identity.genesis.service_version)?;
         let forks = ForkCheck::new(node, &state.ancestry.forks);
         let mut options = GateOptions::new(node, state.ancestry.runs.life().initial_incarnation());
-        // A failure that has not become a hold yet has promised nothing.
+        // A failure that has not become a [hold](paxos_core::internal::SlotHold) yet has promised
+        // nothing.
         options.consents = false;
         let stored = StoredGate::read(&mut Directory::new(data), options);
         let gate = stored.map(|stored| stored.gate().clone()).map_err(|error| error.to_string());

@@ -1,8 +1,9 @@
 //! The one loop of a node: it waits for its data, starts it, reports its leader and its failure,
 //! starts it again after a promotion, a failure of its service or a former life, and stops it.
 //!
-//! A restart renews the whole node, and not only its replica. So a hold still begins only at a
-//! start, and each gate has a new incarnation, as if the process had ended.
+//! A restart renews the whole node, and not only its replica. So a
+//! [hold](paxos_core::internal::SlotHold) still begins only at a start, and each
+//! [gate](paxos_core::internal::DropGate) has a new incarnation, as if the process had ended.
 
 use std::fmt::Display;
 use std::sync::Arc;
@@ -268,7 +269,8 @@ impl Starter {
     }
 
     /// Replaces the process if the node has its own, and otherwise returns the pause before the
-    /// next start. The failed run has ended, and has left its note open, as after a crash.
+    /// next start. The failed run has ended, and has left its
+    /// [note](paxos_core::internal::SlotNote) open, as after a crash.
     fn after_service_failure(
         &mut self,
         failure: &dyn Display,
@@ -299,7 +301,8 @@ impl Starter {
         RestartPause::after(self.pause, self.supervision.call.last_slot())
     }
 
-    /// The next process would otherwise hold the slot, and agree to the drop of a valid command.
+    /// The next process would otherwise [hold](paxos_core::internal::SlotHold) the slot, and agree
+    /// to the drop of a valid command.
     fn clear_blame(&mut self) -> Result<(), StartError> {
         let environment = (self.surroundings.open)(&self.plan.folder, &self.plan.data_directory())?;
         let Some(mut disk) = environment.disk.for_replica() else { return Ok(()) };

@@ -18,7 +18,8 @@ pub(crate) struct ChosenLog {
     pub(crate) holds: Recipient<ReaderProgress>,
 }
 
-/// To the log, which owns the holds. A full mailbox drops it, and the reader repeats its request.
+/// To the log, which owns the [holds](RetainedLog). A full mailbox drops it, and the reader repeats
+/// its request.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) enum ReaderProgress {
@@ -69,8 +70,8 @@ pub(crate) struct ReadVotes(pub(crate) VoteFetch);
 pub(crate) type SegmentValues = Option<Vec<(Ballot, Value)>>;
 
 impl ChosenLog {
-    /// Reads from slot `first` on, up to the value that reaches `bytes_max`, and holds that slot.
-    /// `answer` may run on the thread of the roles.
+    /// Reads from slot `first` on, up to the value that reaches `bytes_max`, and
+    /// [holds](RetainedLog) that slot. `answer` may run on the thread of the roles.
     pub(crate) fn read(
         &self,
         reader: LogReaderId,
@@ -101,8 +102,8 @@ impl ChosenLog {
         }
     }
 
-    /// A reader that needs a snapshot gets its answer at once, even if the disk hangs. Its hold
-    /// keeps the log after that snapshot.
+    /// A reader that needs a snapshot gets its answer at once, even if the disk hangs. Its
+    /// [hold](RetainedLog) keeps the log after that snapshot.
     pub(crate) fn read_segments(&self, read: ReadSegments) {
         self.hold(read.reader, read.first);
         if read.first < self.retained.first() {

@@ -65,8 +65,8 @@ pub enum DropEntry {
         /// The index of the command that no replica runs. With `None`, all try again.
         drops: Option<u32>,
     },
-    /// A node has started without a reliable note. Its earlier runs cannot have completed the slot
-    /// of this entry or a later one.
+    /// A node has started without a reliable [note](crate::drops::stored::SlotNote). Its earlier
+    /// runs cannot have completed the slot of this entry or a later one.
     Started {
         /// The node.
         node: NodeId,

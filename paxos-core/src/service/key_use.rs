@@ -29,7 +29,8 @@ pub enum KeyUse {
 }
 
 impl KeyUse {
-    /// The query for the use of this key. The key must have no basis.
+    /// The query for the use of this key. The key must have no
+    /// [basis](crate::service::command_basis::CommandBasis).
     pub fn lookup(key: &IdempotencyKey) -> Bytes {
         [KEY_LOOKUP.as_slice(), encode(key).as_slice()].concat().into()
     }

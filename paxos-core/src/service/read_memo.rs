@@ -93,7 +93,7 @@ impl ReadMemo {
         Some(self.reads.remove(place).1)
     }
 
-    /// The same key with a basis and this memo; `None` if the memo is empty.
+    /// The same key with a [basis](CommandBasis) and this memo; `None` if the memo is empty.
     pub fn attach_to(&self, key: &IdempotencyKey, basis: CommandBasis) -> Option<IdempotencyKey> {
         if self.is_empty() {
             return None;

@@ -168,7 +168,8 @@ fn dropped_places(health: &ClusterHealth) -> BTreeSet<CommandPlace> {
     commands.map(|command| CommandPlace { slot: command.slot, index: command.index }).collect()
 }
 
-/// The commands that replicas hold, and that no replica has dropped yet.
+/// The commands that replicas [hold](paxos_core::internal::SlotHold), and that no replica has
+/// dropped yet.
 fn held_commands(health: &ClusterHealth) -> Vec<HeldCommand> {
     let dropped = dropped_places(health);
     let mut holders = BTreeMap::<_, Vec<_>>::new();

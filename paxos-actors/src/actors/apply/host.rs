@@ -67,7 +67,7 @@ impl ApplyHost for ActorHost {
     }
 
     /// An aborted node does not wait for this call, so another run may own the files by now. The
-    /// slot then writes no further note, and is not completed.
+    /// slot then writes no further [note](paxos_core::internal::SlotNote), and is not completed.
     fn run(
         &mut self,
         replica: &mut dyn AnyReplica,

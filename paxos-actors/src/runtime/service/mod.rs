@@ -111,7 +111,8 @@ pub enum ApplyError {
     Panicked(panics::SlotPanic),
     /// The database has failed.
     Database(DatabaseError),
-    /// The note or the ledger cannot be written, or evicted values cannot be read.
+    /// The [note](paxos_core::internal::SlotNote) or the [ledger](paxos_core::internal::DropLedger)
+    /// cannot be written, or evicted values cannot be read.
     Disk(DiskError),
     /// The node has ended during the slot, without waiting for it.
     Aborted,

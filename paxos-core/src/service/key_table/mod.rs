@@ -20,7 +20,8 @@ use crate::service::rejection::Rejection;
 /// What a key takes in the index, in bytes: 8 in a node of a B-tree that is two thirds full.
 const INDEX_BYTES: u64 = 14;
 
-/// The size of the hash of a command in the entry of its basis.
+/// The size of the hash of a command in the entry of its
+/// [basis](crate::service::command_basis::CommandBasis).
 const CHECK_BYTES: usize = 8;
 
 /// A memo of up to this many bytes costs about as much as a reply.
@@ -83,8 +84,9 @@ impl KeyTable {
         self.insert(now, stored);
     }
 
-    /// Stores the basis of a new command, if its key has one. It takes a second entry with the hash
-    /// of the command and the memo as its reply, which expires together with the first.
+    /// Stores the [basis](crate::service::command_basis::CommandBasis) of a new command, if its key
+    /// has one. It takes a second entry with the hash of the command and the memo as its reply,
+    /// which expires together with the first.
     pub(crate) fn keep_basis(
         &mut self,
         now: Time,
@@ -111,7 +113,8 @@ impl KeyTable {
         entry.reply.get(CHECK_BYTES..)
     }
 
-    /// Rejects a repeat if both its basis and its command differ from the stored ones.
+    /// Rejects a repeat if both its [basis](crate::service::command_basis::CommandBasis) and its
+    /// command differ from the stored ones.
     pub(crate) fn check_basis(
         &self,
         identity: &str,

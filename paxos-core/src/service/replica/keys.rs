@@ -99,7 +99,7 @@ impl<S: StateMachine> Replica<S> {
             Ok(None) => self.keys.find(identity, key),
             found => found,
         };
-        // The table finds a key with a basis by any other basis.
+        // The table finds a key with a [basis](CommandBasis) by any other basis.
         match find(key).or_else(|_| find(&CommandBasis::default().attach_to(key))) {
             Ok(Some(reply)) => {
                 let memo = self.keys.memo(identity, key).unwrap_or_default();

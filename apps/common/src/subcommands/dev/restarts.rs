@@ -140,7 +140,7 @@ fn stored_drops(dir: &Path) -> BTreeSet<CommandPlace> {
     let mut drops = BTreeSet::new();
     for folder in fs::read_dir(dir).into_iter().flatten().flatten() {
         let mut data = Directory::new(folder.path().join(DATA));
-        // The drops in a ledger do not depend on the options.
+        // The drops in a [ledger](paxos_core::internal::DropLedger) do not depend on the options.
         if let Ok(stored) = StoredGate::read(&mut data, GateOptions::new(NodeId(0), 1)) {
             drops.extend(&stored.gate().ledger().drops);
         }
