@@ -48,6 +48,14 @@ pub trait Role {
         let _ = first;
         None
     }
+
+    /// Checks the state of the role between two inputs, for tests. `now` is the time of the last
+    /// input. The error is the name of a broken invariant.
+    #[doc(hidden)]
+    fn check_invariants(&self, now: Time) -> Result<(), &'static str> {
+        let _ = now;
+        Ok(())
+    }
 }
 
 /// The values of consecutive slots.

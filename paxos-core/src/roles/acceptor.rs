@@ -19,6 +19,7 @@ use crate::protocol::round_id::RoundId;
 use crate::protocol::routing::{Envelope, Message};
 use crate::protocol::value::Value;
 use crate::protocol::vote_fetch::VoteFetch;
+use crate::roles::invariants::{assert_invariant, check_invariant};
 use crate::roles::lease::GrantedLease;
 use crate::roles::vote_eviction::VoteEviction;
 
@@ -55,19 +56,25 @@ impl Default for AcceptorOptions {
 /// An acceptor.
 ///
 /// Invariant: it never promises or accepts a ballot below `promised`, and `promised` never
-/// decreases.
+/// decreases. Checked by `promise-only-rises`.
+///
+/// Invariant: a vote is also a promise of its ballot. Checked by `votes-within-promise`.
+///
+/// Invariant: it has no vote for a trimmed slot. Checked by `votes-above-trim`.
 ///
 /// Invariant: it grants a lease only to a ballot that is not below `promised`. Until that lease
 /// expires, it sends no `Promise` to other nodes and grants them no lease. The only exception is
 /// the successor in a leadership transfer. A lease does not block an `Accept`, because a phase 1
 /// quorum has already promised its ballot. So an `Accept` of another node can still raise
-/// `promised`.
+/// `promised`. Checked by the checker `leases`.
 ///
 /// Invariant: a promise or a vote leaves only inside a [`Persist`], so it is sent after its record
 /// is synced. In a node of `paxos-actors`, old votes are *evicted* from memory. The driver then
-/// reads their page of a promise from the log, after the same sync.
+/// reads their page of a promise from the log, after the same sync. Checked by the checker
+/// `durability` and the checker `promises`.
 ///
-/// Invariant: each promise, vote and confirmation has its [life tag](Life::mark).
+/// Invariant: each promise, vote and confirmation has its [life tag](Life::mark). Checked by the
+/// checker `progress`: a leader ignores the answers of a new life that lack the tag.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Acceptor {
     me: NodeId,
@@ -358,6 +365,8 @@ impl Role for Acceptor {
             AcceptorReply::Now(unsynced) => out.push(Effect::Send(unsynced.envelope(self.me))),
             AcceptorReply::Dropped => {}
         }
+        // `step` refuses a lower ballot before it reaches an arm that sets `promised`.
+        assert_invariant("promise-only-rises", self.promised >= before);
         if self.promised > before {
             let ballot = self.promised;
             out.push(Effect::local(self.me, LocalMessage::BallotPromised { ballot }));
@@ -374,6 +383,16 @@ impl Role for Acceptor {
         status.promised = self.promised;
         status.dropped += self.dropped;
         status.alarms += self.alarms;
+    }
+
+    fn check_invariants(&self, now: Time) -> Result<(), &'static str> {
+        // A new vote is usually that of the last slot.
+        let last_ballot = self.accepted.last_key_value().map(|(_, (ballot, _))| *ballot);
+        check_invariant("votes-within-promise", last_ballot <= Some(self.promised))?;
+        let first = self.accepted.first_key_value();
+        check_invariant("votes-above-trim", first.is_none_or(|(slot, _)| *slot >= self.trimmed))?;
+        self.eviction.check_invariants(&self.accepted)?;
+        self.lease.check_invariants(now)
     }
 }
 

@@ -64,11 +64,13 @@ use crate::base::ids::{Ballot, NodeId, Time};
 use crate::base::life::Life;
 use crate::cluster::membership::Membership;
 use crate::cluster::quorums::Quorums;
+use crate::roles::invariants::check_invariant;
 
 /// The lease that an acceptor has granted. It is not stored on disk. Instead, an acceptor that
 /// restarts sends no `Promise` for the stored length of a lease.
 ///
-/// Invariant: at every moment, the rest of each grant is at most the length on the disk.
+/// Invariant: at every moment, the rest of each grant is at most the length on the disk. Checked by
+/// `grants-within-stored-length`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct GrantedLease {
     /// The stored length.
@@ -123,8 +125,7 @@ impl GrantedLease {
         let is_kept = |(holder, until): (Ballot, Time)| {
             now <= until && (holder > ballot || !has_same_owner(holder, ballot))
         };
-        let stored = self.length.min(self.storing.unwrap_or(Duration::MAX));
-        if length.is_zero() || length > stored || self.granted.is_some_and(is_kept) {
+        if length.is_zero() || length > self.surely_stored() || self.granted.is_some_and(is_kept) {
             return false;
         }
         let earlier = self.granted.map_or(now, |(_, until)| until);
@@ -155,6 +156,16 @@ impl GrantedLease {
     /// The first moment at which the acceptor blocks no campaign, unless it grants another lease.
     pub(crate) fn expires(&self) -> Time {
         Time(self.last_moment().0.saturating_add(1))
+    }
+
+    pub(crate) fn check_invariants(&self, now: Time) -> Result<(), &'static str> {
+        let silent_after_restart = now.after(self.surely_stored());
+        check_invariant("grants-within-stored-length", self.last_moment() <= silent_after_restart)
+    }
+
+    /// The shortest length that a restart can find.
+    fn surely_stored(&self) -> Duration {
+        self.length.min(self.storing.unwrap_or(Duration::MAX))
     }
 
     /// The end of the last lease that this acceptor may have granted.

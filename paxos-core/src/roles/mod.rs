@@ -33,6 +33,11 @@
 //! nodes. So no other leader can get a new value chosen. The leader can therefore answer reads
 //! without asking a quorum.
 //!
+//! # How the invariants are tested
+//!
+//! Each paragraph that begins with "Invariant:" ends with what tests it: an assertion or a check of
+//! the role (see [`invariants`]), a checker of the simulator, or a single test.
+//!
 //! # Terms in Raft and here
 //!
 //! | Raft | here |
@@ -55,6 +60,7 @@
 pub mod acceptor;
 pub(crate) mod assembly;
 pub mod election;
+mod invariants;
 pub mod learner;
 pub mod lease;
 pub mod proposer;

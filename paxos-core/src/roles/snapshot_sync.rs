@@ -25,6 +25,7 @@ use crate::protocol::effect::{Effect, Input, Role};
 use crate::protocol::local::LocalMessage;
 use crate::protocol::message::SnapshotMessage;
 use crate::protocol::routing::{Envelope, Message};
+use crate::roles::invariants::{assert_invariant, check_invariant};
 
 /// A chunk for a far peer keeps the link busy for this many round trips, since the link is idle for
 /// one after each chunk.
@@ -91,7 +92,12 @@ impl SnapshotSyncOptions {
 /// The snapshot transfers of one node.
 ///
 /// Invariant: it reports a snapshot as durable only after the driver has reported that the snapshot
-/// is stored and synced.
+/// is stored and synced. Checked by the checker `snapshots`.
+///
+/// Invariant: the end of its newest snapshot never decreases. Checked by `snapshot-only-rises`.
+///
+/// Invariant: the driver has one file for received chunks. So a part belongs either to the fetch in
+/// progress or to `partial`. Checked by `one-partial-snapshot`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct SnapshotSync {
     me: NodeId,
@@ -393,7 +399,11 @@ impl SnapshotSync {
         if recency(&stored) < recency(&self.stored) {
             return;
         }
+        let end_before = self.newest().map(|newest| newest.end);
         self.stored = stored;
+        let end_after = self.newest().map(|newest| newest.end);
+        // Reports can overtake each other, but `recency` compares this end first.
+        assert_invariant("snapshot-only-rises", end_after >= end_before);
         let (Some(oldest), Some(newest)) = (self.stored.first(), self.stored.last()) else {
             return;
         };
@@ -498,5 +508,9 @@ impl Role for SnapshotSync {
     fn describe(&self, status: &mut Status) {
         status.snapshot_end = self.newest().map_or(Slot(0), |newest| newest.end);
         status.dropped += self.dropped;
+    }
+
+    fn check_invariants(&self, _: Time) -> Result<(), &'static str> {
+        check_invariant("one-partial-snapshot", self.partial.is_none() || self.fetching.is_none())
     }
 }

@@ -7,11 +7,15 @@ use serde::{Deserialize, Serialize};
 use crate::base::ids::{Ballot, Slot};
 use crate::protocol::logged_slots::memory_of;
 use crate::protocol::value::Value;
+use crate::roles::invariants::check_invariant;
 
 type Votes = BTreeMap<Slot, (Ballot, Value)>;
 
 /// Evicts votes in the order of their arrival, not of their slots. So the acceptor still recognises
 /// a repeated `Accept` while a lagging leader proposes old slots again.
+///
+/// Invariant: with a limit, `arrivals` has one entry for each vote in memory, and the votes fit
+/// into the limit. Checked by `votes-within-limit`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(super) struct VoteEviction {
     /// `None`: all votes stay in memory.
@@ -59,6 +63,11 @@ impl VoteEviction {
             self.bytes -= trimmed.into_values().map(|(_, value)| memory_of(&value)).sum::<usize>();
             self.arrivals.retain(|slot| *slot >= below);
         }
+    }
+
+    pub(super) fn check_invariants(&self, votes: &Votes) -> Result<(), &'static str> {
+        let fits = |bytes_max| self.arrivals.len() == votes.len() && self.bytes <= bytes_max;
+        check_invariant("votes-within-limit", self.bytes_max.is_none_or(fits))
     }
 
     fn evict(&mut self, votes: &mut Votes, bytes_max: usize) {

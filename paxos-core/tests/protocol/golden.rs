@@ -174,6 +174,7 @@ impl Runner {
             other => panic!("no input begins with {other}"),
         }
         assert!(words.ends(), "more than one input: {input}");
+        assert_eq!(self.role.check_invariants(self.now), Ok(()), "after {input}");
         for effect in effects {
             writeln!(actual, "{effect}").unwrap();
         }

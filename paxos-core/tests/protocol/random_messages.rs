@@ -1,4 +1,5 @@
 //! Random messages, most of them invalid: no role panics, and every role still answers afterwards.
+//! No message of a peer breaks an invariant.
 
 use paxos_core::internal::{
     AcceptedValue, ElectionMessage, Heartbeat, Manifest, Promise, Resignation, SnapshotMessage,
@@ -218,6 +219,40 @@ impl SingleNode {
         effects
     }
 
+    /// Campaigns with the promises of both peers, unless this node has a ballot.
+    fn lead(&mut self) {
+        if self.proposer.ballot().is_some() {
+            return;
+        }
+        self.receive(ME, &Message::Local(LocalMessage::Campaign { given_up: None }));
+        let Some(ballot) = self.proposer.ballot() else { return };
+        let first = Slot::FIRST;
+        let next = Some(self.learner.next().next());
+        let page = Promise { ballot, first, next, trimmed: Slot(0), accepted: Vec::new() };
+        for peer in [2, 3] {
+            self.receive(NodeId(peer), &Message::Proposer(ProposerMessage::Promise(page.clone())));
+        }
+    }
+
+    /// Gives an answer the ballot of this node. The roles would ignore most random ballots.
+    fn use_own_ballot(&self, message: &mut Message) {
+        if let Message::Proposer(
+            ProposerMessage::Promise(Promise { ballot, .. })
+            | ProposerMessage::Nack { ballot, .. }
+            | ProposerMessage::Confirmed { ballot, .. },
+        )
+        | Message::Learner(LearnerMessage::Accepted { ballot, .. }) = message
+        {
+            *ballot = self.proposer.ballot().unwrap_or(*ballot);
+        }
+    }
+
+    fn check_invariants(&self) -> Result<(), &'static str> {
+        let roles: [&dyn Role; 5] =
+            [&self.acceptor, &self.proposer, &self.learner, &self.election, &self.snapshot_sync];
+        roles.iter().try_for_each(|role| role.check_invariants(self.now))
+    }
+
     fn time_out(&mut self) {
         use RoleKind::{Acceptor, Election, Learner, Proposer, SnapshotSync};
         for kind in [Acceptor, Proposer, Learner, Election, SnapshotSync] {
@@ -260,5 +295,24 @@ proptest! {
         let fetch = Message::Learner(LearnerMessage::Fetch { first });
         let answer = node.handle(RoleKind::Learner, Input::Message(NodeId(2), fetch));
         prop_assert!(!answer.is_empty(), "the learner does not answer");
+    }
+
+    #[test]
+    fn no_message_of_a_peer_breaks_an_invariant_of_a_leader(
+        inputs in vec((2..=3u64, message(), 0..40u64), 1..80),
+    ) {
+        let mut node = SingleNode::new();
+        for (peer, mut message, pause) in inputs {
+            node.lead();
+            node.use_own_ballot(&mut message);
+            match message {
+                Message::Local(LocalMessage::Propose { .. }) => node.receive(ME, &message),
+                Message::Local(_) => {}
+                _ => node.receive(NodeId(peer), &message),
+            }
+            prop_assert_eq!(node.check_invariants(), Ok(()));
+            node.now = Time(node.now.0 + pause * 1000);
+            node.time_out();
+        }
     }
 }

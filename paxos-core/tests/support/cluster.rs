@@ -470,6 +470,7 @@ impl Cluster {
         let Some((_, role)) = all.iter_mut().find(|(this, _)| *this == kind) else { return };
         let mut effects = Vec::new();
         role.handle(now, input, &mut effects);
+        assert_eq!(role.check_invariants(now), Ok(()), "{kind:?} of {node}");
         effects.into_iter().for_each(|effect| self.perform(node, effect));
     }
 

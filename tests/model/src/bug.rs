@@ -8,6 +8,12 @@ use super::node::Node;
 /// A bug outside the roles: it changes their inputs, effects or state. The default methods change
 /// nothing.
 pub trait Bug: Send + Sync {
+    /// Whether the roles check their own state after each input. A bug may edit that state, and
+    /// the checks would then end the search before a rule finds the bug.
+    fn allows_role_checks(&self) -> bool {
+        false
+    }
+
     /// The inputs that a role receives instead of this one.
     fn inputs(&self, _kind: RoleKind, input: Input) -> Vec<Input> {
         vec![input]
@@ -41,4 +47,8 @@ pub trait Bug: Send + Sync {
 #[derive(Clone, Copy, Debug)]
 pub struct NoBug;
 
-impl Bug for NoBug {}
+impl Bug for NoBug {
+    fn allows_role_checks(&self) -> bool {
+        true
+    }
+}

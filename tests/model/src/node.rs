@@ -308,6 +308,9 @@ impl<'a> Step<'a> {
             };
             let Some(role) = role else { return };
             role.handle(now, input, &mut effects);
+            if self.bug.allows_role_checks() {
+                assert_eq!(role.check_invariants(now), Ok(()), "after an input of {before:?}");
+            }
             self.bug.handled(kind, &before, &mut self.node);
             let effects = self.bug.effects(kind, &before, effects);
             // A message that arrives immediately can cause later slots to be applied.

@@ -5,6 +5,7 @@
 mod cluster_file;
 mod cycles;
 mod faults;
+mod invariants;
 mod layers;
 mod links;
 mod markdown;

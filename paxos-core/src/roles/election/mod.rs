@@ -43,8 +43,15 @@ use crate::roles::election::options::ConfiguredDetector;
 use crate::roles::election::peers::PeerTable;
 use crate::roles::election::placement::Placement;
 use crate::roles::election::successor::Transfer;
+use crate::roles::invariants::check_invariant;
 
 /// The election role of one node.
+///
+/// Invariant: while this node leads, it reports itself as the leader. Checked by
+/// `leader-knows-itself`.
+///
+/// Invariant: a transfer ends with the leadership in which it began. Checked by
+/// `transfer-needs-leadership`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Election {
     me: NodeId,
@@ -508,7 +515,8 @@ impl Election {
             LocalMessage::DiskCondition { condition } => {
                 self.disk = condition;
                 // The driver repeats the message, so a transfer that fails is followed by another.
-                // One without a reachable successor would only pause the entries that end a hold.
+                // One without a reachable successor would only pause the entries that end a
+                // [hold](crate::protocol::drops::SlotHold).
                 if self.knows_better_disk() {
                     self.begin_transfer(now, None, out);
                 }
@@ -625,6 +633,16 @@ impl Role for Election {
         if self.leader.is_some() {
             status.needed_weight = self.peers.membership().quorums.phase2();
         }
+    }
+
+    fn check_invariants(&self, _: Time) -> Result<(), &'static str> {
+        let leading = match self.stage {
+            Stage::Leading(ballot) => Some(ballot),
+            Stage::Following | Stage::Campaigning => None,
+        };
+        check_invariant("leader-knows-itself", leading.is_none() || leading == self.leader)?;
+        let Some(transfer) = &self.transfer else { return Ok(()) };
+        check_invariant("transfer-needs-leadership", Some(transfer.ballot) == leading)
     }
 }
 

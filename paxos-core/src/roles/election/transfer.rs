@@ -3,7 +3,7 @@
 //!
 //! Invariant: a leader gives up its ballot by its own decision only while it hears a phase 1 quorum
 //! that can promise. It may be working with fewer nodes: quorums can be flexible, and an acceptor
-//! that has just started votes but does not promise.
+//! that has just started votes but does not promise. Checked by the checker `outages`.
 
 use super::options::ElectionPolicy;
 use super::placement::CatchUpGoal;

@@ -6,6 +6,7 @@ mod catch_up;
 mod retention;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -21,6 +22,7 @@ use crate::protocol::message::{AcceptorMessage, ElectionMessage, LearnerMessage}
 use crate::protocol::record::{Record, Recovered};
 use crate::protocol::routing::{Envelope, Message};
 use crate::protocol::value::Value;
+use crate::roles::invariants::{assert_invariant, check_invariant};
 use crate::roles::learner::arrivals::ValueArrivals;
 
 /// Limits and timeouts of a learner. On slow links, `Measurements` raise the timeouts and
@@ -54,7 +56,13 @@ impl Default for LearnerOptions {
 
 /// A learner.
 ///
-/// Invariant: it reports a slot as chosen only in one of these cases:
+/// Invariant: `next` never decreases, so no slot is applied twice. Checked by `next-only-rises`.
+///
+/// Invariant: `ahead` has only slots from `next` on, and at most two windows of them. Checked by
+/// `pending-within-range`.
+///
+/// Invariant: it reports a slot as chosen only in one of the following cases. Checked by the
+/// checker `agreement`.
 ///
 /// - A phase 2 quorum of the slot's membership has voted for a ballot of this node, and the learner
 ///   has the value. Only the [`Life`] that is the member in that slot counts.
@@ -273,7 +281,7 @@ impl Learner {
     }
 
     /// The slots for which the learner stores values and votes before they are applied.
-    fn storage_range(&self) -> std::ops::Range<Slot> {
+    fn storage_range(&self) -> Range<Slot> {
         self.next..self.next.plus(2 * self.configurations.alpha())
     }
 
@@ -451,8 +459,15 @@ fn after_value(known: &Configurations, slot: Slot, value: &Value) -> Option<Conf
     known.changed(slot, change).ok()
 }
 
+/// Whether all slots of a map lie in a range.
+fn is_within<T>(map: &BTreeMap<Slot, T>, range: Range<Slot>) -> bool {
+    map.first_key_value().is_none_or(|(first, _)| *first >= range.start)
+        && map.last_key_value().is_none_or(|(last, _)| *last < range.end)
+}
+
 impl Role for Learner {
     fn handle(&mut self, now: Time, input: Input, out: &mut Vec<Effect>) {
+        let next_at_input = self.next;
         match input {
             Input::Message(from, Message::Learner(message)) => {
                 self.on_message(now, from, message, out)
@@ -500,6 +515,8 @@ impl Role for Learner {
         if self.next > before && self.configurations.newest().0 > self.settled {
             self.on_snapshots_changed(out);
         }
+        // `advance` only counts up, and `on_restored` ignores a snapshot that the log has passed.
+        assert_invariant("next-only-rises", self.next >= next_at_input);
         self.check_gap(now, out);
         while let Some((_, fetch)) = self.log_fetches.pop_first() {
             out.push(Effect::ReadLog(fetch));
@@ -524,5 +541,12 @@ impl Role for Learner {
         status.gaps = self.gaps();
         status.dropped += self.dropped;
         status.alarms += self.alarms;
+    }
+
+    fn check_invariants(&self, _: Time) -> Result<(), &'static str> {
+        check_invariant("pending-within-range", is_within(&self.ahead, self.storage_range()))?;
+        let is_untrimmed = is_within(&self.chosen, self.chosen_from..self.next);
+        let is_complete = self.chosen.len() as u64 == self.untrimmed_slots();
+        check_invariant("values-are-kept", is_untrimmed && (is_complete || self.has_log_on_disk))
     }
 }

@@ -7,6 +7,7 @@ use crate::protocol::effect::{Effect, Persist};
 use crate::protocol::local::LocalMessage;
 use crate::protocol::logged_slots::LoggedSlots;
 use crate::protocol::record::Record;
+use crate::roles::invariants::assert_invariant;
 use crate::roles::learner::Learner;
 
 impl Learner {
@@ -35,7 +36,8 @@ impl Learner {
 
     /// Removes old values from memory.
     ///
-    /// Invariant: each value from `chosen_from` on is in memory, or the log on disk has it.
+    /// Invariant: each value from `chosen_from` on is in memory, or the log on disk has it. Checked
+    /// by `values-are-kept`, and for the disk by the checker `snapshots`.
     pub(super) fn evict(&mut self, logged: &LoggedSlots) {
         let values = self.chosen.iter().map(|(slot, (_, value))| (slot, value));
         if let Some(surplus) = logged.surplus(values) {
@@ -61,8 +63,11 @@ impl Learner {
     /// Reports which slots may be trimmed because enough replicas have them in snapshots.
     ///
     /// Invariant: a slot that a witness may trim lies below `next`, and enough replicas of the
-    /// membership that governs `next` have it in synced snapshots. So it survives every loss of
-    /// disks that the cluster tolerates, even if this learner lags:
+    /// membership that governs `next` have it in synced snapshots. Checked by `trim-below-next`
+    /// and the checker `snapshots`.
+    ///
+    /// So the slot survives every loss of disks that the cluster tolerates, even if this learner
+    /// lags:
     ///
     /// - Each membership that this learner does not know yet governs from a slot above `next`.
     /// - Until such a membership is settled, the previous members are needed, and their snapshots
@@ -78,6 +83,8 @@ impl Learner {
         let known = saved.map(|below| (*below).min(self.next));
         let below = known.filter(|below| self.has_snapshots(membership, *below)).max();
         if let Some(below) = below.filter(|below| *below > self.trim_allowed) {
+            // Peers can report any snapshot, but each report was limited to `next` above.
+            assert_invariant("trim-below-next", below <= self.next);
             self.trim_allowed = below;
             out.push(self.local(LocalMessage::TrimAllowed { below }));
         }

@@ -364,7 +364,8 @@ impl Rounds {
     /// membership that governs the `next` of the answered round. Its answers prove that no higher
     /// ballot had a value chosen in this slot or a later one when the round was sent. They prove
     /// nothing about the slots below: another membership may govern those, and a higher ballot may
-    /// have had values chosen there.
+    /// have had values chosen there. Checked by the test
+    /// `a_read_waits_for_the_slots_of_the_round_that_confirms_it`.
     pub(crate) fn answer(
         &mut self,
         now: Time,

@@ -27,6 +27,7 @@ use crate::protocol::local::{LocalMessage, ReadLevel, Resignation};
 use crate::protocol::message::{AcceptorMessage, Promise, ProposerMessage};
 use crate::protocol::routing::{Envelope, Message};
 use crate::protocol::value::Value;
+use crate::roles::invariants::{assert_invariant, check_invariant};
 use crate::roles::proposer::leader_state::{InFlight, LeaderState};
 use crate::roles::proposer::timers::ProposerTimers;
 use crate::roles::proposer::waiting::WaitingProposal;
@@ -79,16 +80,27 @@ impl Default for ProposerOptions {
 ///
 /// Invariant: it proposes a value for a slot only if the slot is within the window and not below
 /// any trim point, and if a phase 1 quorum of the slot's membership has promised the ballot and
-/// reported the slot.
+/// reported the slot. Checked by `proposal-in-window`, `flights-are-open` and
+/// `flights-are-reported`.
 ///
-/// Invariant: for one slot and one ballot, it proposes only one value.
+/// Invariant: for one slot and one ballot, it proposes only one value. Checked by
+/// `one-value-per-slot`.
+///
+/// Invariant: each campaign has a higher round than all earlier ones of this run. Checked by
+/// `ballot-is-new` and `round-covers-ballot`.
+///
+/// Invariant: proposals and reads wait only during a campaign or a leadership. Nothing else would
+/// answer them. Checked by `waiting-needs-ballot`.
 ///
 /// Invariant: its promises and its lease come from the lives that are members in slot `next`. It
-/// proposes nothing for a slot in which other lives are members.
+/// proposes nothing for a slot in which other lives are members. Checked by
+/// `flights-before-new-lives` and the checker `agreement`.
 ///
 /// Invariant: after [`Input::AnnouncesDates`], new commands get a slot only after an
 /// announcement under the same ballot. If the proposer refuses an announcement, commands need
-/// another one.
+/// another one. Checked by the test
+/// `commands_that_have_waited_for_a_campaign_do_not_precede_its_date` and the test
+/// `after_a_failed_transfer_commands_wait_for_a_date_that_it_has_refused`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Proposer {
     me: NodeId,
@@ -225,6 +237,8 @@ impl Proposer {
         }
         self.round += 1;
         let ballot = Ballot { round: self.round, node: self.me, incarnation: self.incarnation };
+        // A message can only raise the round, and at `ROUND_MAX` no campaign begins.
+        assert_invariant("ballot-is-new", ballot.round > known);
         self.leadership = Some(LeaderState::new(ballot, given_up, self.next, now));
         self.prepare(now, out);
     }
@@ -359,8 +373,14 @@ impl Proposer {
             if leadership.in_flight.is_empty() {
                 leadership.accept_at = now.after(retransmit);
             }
+            // Whatever the promises say, `slot` begins at or above these bounds and above all
+            // slots in flight, and the loop ends with the window.
+            let is_open = slot >= self.next && slot >= leadership.trimmed;
+            let is_near = slot < self.next.plus(self.configurations.alpha());
+            assert_invariant("proposal-in-window", is_open && is_near);
             let flight = InFlight { value: value.clone(), sent: now, attempts: 0 };
-            leadership.in_flight.insert(slot, flight);
+            let replaced = leadership.in_flight.insert(slot, flight);
+            assert_invariant("one-value-per-slot", replaced.is_none());
             accepts.push((leadership.ballot, slot, value));
             slot = slot.next();
         }
@@ -709,5 +729,21 @@ impl Role for Proposer {
     fn describe(&self, status: &mut Status) {
         status.in_flight =
             self.leadership.as_ref().map_or(0, |leadership| leadership.in_flight.len() as u64);
+    }
+
+    fn check_invariants(&self, _: Time) -> Result<(), &'static str> {
+        let Some(leadership) = &self.leadership else {
+            let is_idle = self.queue.is_empty() && self.reads.is_empty();
+            return check_invariant("waiting-needs-ballot", is_idle);
+        };
+        check_invariant("round-covers-ballot", leadership.ballot.round <= self.round)?;
+        let first = leadership.in_flight.first_key_value();
+        let last = leadership.in_flight.last_key_value();
+        let (Some((&first, _)), Some((&last, _))) = (first, last) else { return Ok(()) };
+        check_invariant("flights-are-open", first >= self.next)?;
+        let quorums = &self.configurations.at(last).quorums;
+        check_invariant("flights-are-reported", leadership.has_reported(last, quorums))?;
+        let mut new_lives = self.configurations.lives_after(self.next);
+        check_invariant("flights-before-new-lives", new_lives.all(|(_, from)| last < from))
     }
 }

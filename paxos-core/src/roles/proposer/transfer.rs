@@ -6,6 +6,7 @@ use crate::protocol::effect::{Effect, Refusal};
 use crate::protocol::local::{LocalMessage, Resignation};
 use crate::protocol::message::ElectionMessage;
 use crate::protocol::routing::{Envelope, Message};
+use crate::roles::invariants::assert_invariant;
 
 use super::Proposer;
 
@@ -61,7 +62,8 @@ impl Proposer {
     }
 
     /// Invariant: the leader gives up its ballot and its lease in the same step in which it sends
-    /// `TimeoutNow`. It never uses either of them again.
+    /// `TimeoutNow`. It never uses either of them again. Checked by `transfer-ends-ballot` and
+    /// `ballot-is-new`.
     pub(super) fn transfer_to(
         &mut self,
         now: Time,
@@ -73,6 +75,8 @@ impl Proposer {
             return;
         }
         self.resign(Resignation::Transferred(to), out);
+        // `resign` has no condition, and the lease is a part of the leadership.
+        assert_invariant("transfer-ends-ballot", self.leadership.is_none());
         let message = Message::Election(ElectionMessage::TimeoutNow { ballot });
         out.push(Effect::Send(Envelope { from: self.me, to, message }));
     }

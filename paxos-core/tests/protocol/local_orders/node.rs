@@ -256,6 +256,7 @@ impl Node {
     fn handle(&mut self, kind: RoleKind, input: Input) -> VecDeque<Envelope> {
         let (now, mut effects) = (self.now, Vec::new());
         self.role(kind).handle(now, input, &mut effects);
+        assert_eq!(self.role(kind).check_invariants(now), Ok(()), "{kind:?}");
         effects.iter().for_each(|effect| self.seen.record(kind, effect));
         effects.into_iter().flat_map(messages).collect()
     }

@@ -37,7 +37,7 @@ pub mod window;
 pub use paxos_probes::{durability, promises};
 
 /// The names with which the error messages of the checkers begin.
-pub const CHECKERS: [&str; 30] = [
+pub const CHECKERS: [&str; 31] = [
     "agreement",
     "alarms",
     "ancestry",
@@ -48,6 +48,7 @@ pub const CHECKERS: [&str; 30] = [
     "durability",
     "followers",
     "history",
+    "invariants",
     "keys",
     "leadership",
     "leases",

@@ -386,6 +386,21 @@ impl Running {
         std::mem::replace(&mut self.timer(kind).deadline, deadline) != deadline
     }
 
+    /// Lets a role check its state after an input.
+    pub(super) fn check_role(
+        &mut self,
+        kind: RoleKind,
+        now: Time,
+        bug: &dyn PlantedBug,
+    ) -> Result<(), String> {
+        let me = self.me;
+        let Some(role) = self.role(kind).filter(|_| bug.allows_role_checks()) else {
+            return Ok(());
+        };
+        let describe = |name| format!("invariants: the {kind:?} of {me} has broken `{name}`");
+        role.check_invariants(now).map_err(describe)
+    }
+
     /// Takes the request to the driver with which the effects of a role end, or one that waits.
     pub fn take_request(&mut self, kind: RoleKind, effects: &mut Vec<Effect>) -> Option<Effect> {
         let waiting = self.requests[kind as usize].take();

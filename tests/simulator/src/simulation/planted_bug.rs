@@ -29,6 +29,12 @@ pub trait PlantedBug {
         Comparison::ByBoth
     }
 
+    /// Whether the roles check their own state after each input. A bug may edit that state, and
+    /// the checks would then report it before the checker that the bug is meant to test.
+    fn allows_role_checks(&self) -> bool {
+        false
+    }
+
     /// The version of the framework to which a new cluster switches.
     fn framework(&self, planned: FrameworkVersion) -> FrameworkVersion {
         planned
@@ -177,7 +183,11 @@ impl fmt::Debug for dyn PlantedBug + '_ {
 #[derive(Clone, Copy, Debug)]
 pub struct NoPlantedBug;
 
-impl PlantedBug for NoPlantedBug {}
+impl PlantedBug for NoPlantedBug {
+    fn allows_role_checks(&self) -> bool {
+        true
+    }
+}
 
 /// One role of one node, with its state, which a bug can change.
 #[derive(Debug)]
@@ -238,5 +248,9 @@ impl Role for AnyRole<'_> {
 
     fn describe(&self, status: &mut Status) {
         self.role().describe(status);
+    }
+
+    fn check_invariants(&self, now: Time) -> Result<(), &'static str> {
+        self.role().check_invariants(now)
     }
 }

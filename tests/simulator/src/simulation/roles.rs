@@ -136,6 +136,7 @@ impl World<'_> {
         }
         let mut effects = std::mem::take(&mut self.effects);
         running.handle(kind, now, input, &mut effects, self.bug);
+        running.check_role(kind, now, self.bug)?;
         match running.take_request(kind, &mut effects) {
             Some(Effect::StoreLease(length)) => {
                 running.requested_lease = length;
@@ -170,9 +171,10 @@ impl World<'_> {
         let now = host.clock.time_at(self.now);
         let mut effects = Vec::new();
         for kind in ROLE_KINDS {
-            let running = self.running.get_mut(&node);
-            if running.is_some_and(|running| running.handle_common(kind, now, input, &mut effects))
-            {
+            let Some(running) = self.running.get_mut(&node) else { break };
+            let has_new_deadline = running.handle_common(kind, now, input, &mut effects);
+            running.check_role(kind, now, self.bug)?;
+            if has_new_deadline {
                 self.schedule_timer(node, kind);
             }
         }

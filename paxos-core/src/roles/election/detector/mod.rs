@@ -4,7 +4,8 @@
 //! Invariant: the same input gives the same result on every machine. Deadlines are stored and
 //! computed in whole microseconds. Floating-point code uses only addition, subtraction,
 //! multiplication and division, which give the same bits on every machine. Library functions such
-//! as logarithms do not, so [`normal`] computes them from these four operations.
+//! as logarithms do not, so [`normal`] computes them from these four operations. Checked by the
+//! test `the_detectors_call_no_library_function_for_floats`.
 
 pub mod chen;
 pub(super) mod custom;
