@@ -1,14 +1,19 @@
 //! Typed client functions for the commands and queries of the service.
 
+pub mod comparison;
+pub mod cursor;
+pub mod follower;
+pub(crate) mod node_ring;
+
 use std::time::{Duration, SystemTime};
 
 use paxos_actors::Client;
 use paxos_actors::client::{ClientError, Read, ReadLevel};
 
 use crate::machine::{Answer, ChatCommand, ChatError, ChatService, MessageIds, Query, RoomSummary};
-use crate::member_lists::{WHOLE_LIST, list_name};
-use crate::message::Line;
-use crate::room::{Digest, PAGE_MESSAGES_MAX, RoomPage, Span};
+use crate::machine::member_lists::{WHOLE_LIST, list_name};
+use crate::machine::message::Line;
+use crate::machine::room::{Digest, PAGE_MESSAGES_MAX, RoomPage, Span};
 
 impl Line {
     /// A line with the current time of this machine.

@@ -11,27 +11,12 @@
 
 #[doc(hidden)]
 pub mod client;
-#[doc(hidden)]
-pub mod comparison;
-#[doc(hidden)]
-pub mod cursor;
-#[doc(hidden)]
-pub mod follower;
 mod legacy;
-mod limits;
 #[doc(hidden)]
 pub mod machine;
-mod member_lists;
-#[doc(hidden)]
-pub mod members;
-#[doc(hidden)]
-pub mod message;
-mod node_ring;
-#[doc(hidden)]
-pub mod room;
 
 pub use machine::{
     Answer, ChatCommand, ChatError, ChatEvent, ChatService, MessageIds, Query, topic_filters,
 };
-pub use message::{ChatMessage, Line};
-pub use room::{RoomPage, Span};
+pub use machine::message::{ChatMessage, Line};
+pub use machine::room::{RoomPage, Span};

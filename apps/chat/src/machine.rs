@@ -1,5 +1,11 @@
 //! The chat service: rooms as a deterministic state machine.
 
+pub(crate) mod limits;
+pub(crate) mod member_lists;
+pub mod members;
+pub mod message;
+pub mod room;
+
 #[cfg(test)]
 mod delete_tests;
 mod private_rooms;
@@ -17,13 +23,13 @@ use serde::{Deserialize, Serialize, Serializer};
 use thiserror::Error;
 
 use crate::legacy;
-use crate::limits::DELETED_ROOMS_MAX;
-use crate::member_lists::{StoredChat, as_room, listed_room};
-use crate::members::MemberList;
-use crate::message::{ChatMessage, Line, TEXT_MAX};
-use crate::room::{Digest, Room, RoomPage, Span};
+use crate::machine::limits::DELETED_ROOMS_MAX;
+use crate::machine::member_lists::{StoredChat, as_room, listed_room};
+use crate::machine::members::MemberList;
+use crate::machine::message::{ChatMessage, Line, TEXT_MAX};
+use crate::machine::room::{Digest, Room, RoomPage, Span};
 
-pub use crate::limits::{
+pub use crate::machine::limits::{
     AUTHOR_MAX, LINES_MAX, NAME_MAX, PRIVATE_ROOMS_MAX, ROOMS_MAX, ROOMS_PER_CREATOR_MAX,
 };
 
@@ -82,7 +88,7 @@ pub enum ChatCommand {
     /// deleted room. Since version 3.
     ///
     /// The reply has no ids. [`ChatError::AuthorName`] means that `member` is no identity,
-    /// [`ChatError::Count`] that the room has [`MEMBERS_MAX`](crate::members::MEMBERS_MAX) members,
+    /// [`ChatError::Count`] that the room has [`MEMBERS_MAX`](crate::machine::members::MEMBERS_MAX) members,
     /// and [`ChatError::TooMany`] that [`PRIVATE_ROOMS_MAX`] or [`ROOMS_PER_CREATOR_MAX`] is
     /// reached.
     Invite {

@@ -14,12 +14,12 @@ use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, OpenApi, ToSchema};
 
 use chat::client::{digest, history, members, rooms};
-use chat::cursor::{Cursor, RoomUpdate};
-use chat::follower::{read_page, watch};
+use chat::client::cursor::{Cursor, RoomUpdate};
+use chat::client::follower::{read_page, watch};
 use chat::machine::{ChatError, ChatEvent, check_name};
-use chat::members::{check_invited, parse_member};
-use chat::message::Line;
-use chat::room::{PAGE_MESSAGES_MAX, Span};
+use chat::machine::members::{check_invited, parse_member};
+use chat::machine::message::Line;
+use chat::machine::room::{PAGE_MESSAGES_MAX, Span};
 use chat::{ChatCommand, ChatService};
 
 use crate::commands::delete::DeletedRoom;

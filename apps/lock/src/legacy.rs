@@ -8,15 +8,15 @@ use paxos_actors::service::migrated::{StoredPart, convert};
 use paxos_actors::{Context, Time};
 use serde::{Deserialize, Serialize};
 
-use crate::client_info::ClientInfo;
-use crate::error::LockServiceError;
-use crate::expiry::BOUNDED_SINCE;
-use crate::ids::{LockSession, Token};
-use crate::locks::{IfHeld, Lock, LockMode, Waiter};
+use crate::machine::client_info::ClientInfo;
+use crate::machine::error::LockServiceError;
+use crate::machine::expiry::BOUNDED_SINCE;
+use crate::machine::ids::{LockSession, Token};
+use crate::machine::locks::{IfHeld, Lock, LockMode, Waiter};
 use crate::machine::{Done, LockCommand};
-use crate::session_times::SessionTimes;
-use crate::sessions::{SessionEntry, SessionTable};
-use crate::starts::StartTable;
+use crate::machine::session_times::SessionTimes;
+use crate::machine::sessions::{SessionEntry, SessionTable};
+use crate::machine::starts::StartTable;
 
 /// Whether a change of leader extends a session only up to a bound. A service that contains this
 /// one may have run its own version 3 with release 0.2.0, which lacked the rule.

@@ -12,36 +12,15 @@
 
 #[doc(hidden)]
 pub mod client;
-#[doc(hidden)]
-pub mod client_info;
-#[doc(hidden)]
-pub mod error;
-#[doc(hidden)]
-pub mod event;
-mod expiry;
-mod ids;
-mod last_start;
 mod legacy;
-mod limits;
-#[doc(hidden)]
-pub mod locks;
 #[doc(hidden)]
 pub mod machine;
-mod restore_wait;
-#[doc(hidden)]
-pub mod session_times;
-#[doc(hidden)]
-pub mod sessions;
-#[doc(hidden)]
-pub mod starts;
-#[cfg(test)]
-mod tests;
 
 pub use client::{AcquireError, AcquireOptions, Guard, LockClient, Loss, Wait};
-pub use client_info::ClientInfo;
-pub use error::LockServiceError;
-pub use event::LockEvent;
-pub use locks::{IfHeld, LockMode, LockState};
+pub use machine::client_info::ClientInfo;
+pub use machine::error::LockServiceError;
+pub use machine::event::LockEvent;
+pub use machine::locks::{IfHeld, LockMode, LockState};
 pub use machine::{Answer, Done, LockCommand, LockServiceV2, LockView, Query};
-pub use session_times::{LockSession, SessionTimes, Token};
-pub use starts::Period;
+pub use machine::session_times::{LockSession, SessionTimes, Token};
+pub use machine::starts::Period;

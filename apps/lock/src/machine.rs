@@ -3,6 +3,21 @@
 //! The state machine reads no clock. A session expires when replicated time reaches its deadline.
 //! Its locks become free in the same step on every node. `expiry.rs` has the rules for deadlines.
 
+pub mod client_info;
+pub mod error;
+pub mod event;
+pub(crate) mod expiry;
+pub(crate) mod ids;
+pub(crate) mod last_start;
+pub(crate) mod limits;
+pub mod locks;
+pub(crate) mod restore_wait;
+pub mod session_times;
+pub mod sessions;
+pub mod starts;
+#[cfg(test)]
+mod tests;
+
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -11,17 +26,16 @@ use paxos_actors::{Context, StateMachine, Time};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::client_info::ClientInfo;
-use crate::error::LockServiceError;
-use crate::event::{LockEvent, lock_topic, session_topic};
-use crate::expiry::{BOUNDED_SINCE, Expiry};
-use crate::ids::{self, LockSession, Token};
+use crate::machine::client_info::ClientInfo;
+use crate::machine::error::LockServiceError;
+use crate::machine::event::{LockEvent, lock_topic, session_topic};
+use crate::machine::expiry::{BOUNDED_SINCE, Expiry};
+use crate::machine::ids::{LockSession, Token};
 use crate::legacy;
-use crate::locks::{IfHeld, Lock, LockMode, LockState, LockTable, Waiter, is_name};
-use crate::restore_wait;
-use crate::session_times::SessionTimes;
-use crate::sessions::{NAMES_MAX, SessionEntry, SessionTable};
-use crate::starts::{CurrentGrant, LastStart, StartRequest, StartTable};
+use crate::machine::locks::{IfHeld, Lock, LockMode, LockState, LockTable, Waiter, is_name};
+use crate::machine::session_times::SessionTimes;
+use crate::machine::sessions::{NAMES_MAX, SessionEntry, SessionTable};
+use crate::machine::starts::{CurrentGrant, LastStart, StartRequest, StartTable};
 
 /// Maximum number of locks or waiting sessions in one answer.
 pub const PAGE_MAX: usize = 256;

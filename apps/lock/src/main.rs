@@ -81,7 +81,7 @@ fn program() -> Program<LockServiceV2> {
         .named("lock", env!("CARGO_PKG_VERSION"))
         .preset(preset())
         .routes(routes::ROUTES)
-        .node(|node| node.event_type::<lock::event::LockEvent>(""))
+        .node(|node| node.event_type::<lock::machine::event::LockEvent>(""))
 }
 
 fn main() -> ExitCode {

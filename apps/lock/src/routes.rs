@@ -14,8 +14,8 @@ use paxos_actors::service::Rejection;
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, OpenApi, ToSchema};
 
-use lock::event::{LockEvent, lock_topic};
-use lock::locks::is_name;
+use lock::machine::event::{LockEvent, lock_topic};
+use lock::machine::locks::is_name;
 use lock::machine::{LockView, PAGE_MAX, WaiterView};
 use lock::{
     Answer, ClientInfo, Done, IfHeld, LockClient, LockCommand, LockMode, LockServiceError,

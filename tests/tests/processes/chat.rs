@@ -1,8 +1,8 @@
 //! Tests of the `chat` program: its output, and that followers see every message exactly once
 //! despite node failures.
 
-use chat::cursor::RoomUpdate;
-use chat::follower::{Follower, FollowerEvent, Start};
+use chat::client::cursor::RoomUpdate;
+use chat::client::follower::{Follower, FollowerEvent, Start};
 use paxos_tests::processes::output::run_app;
 use paxos_tests::processes::{Cluster, CommandOutput, Process, RoleLayout};
 use rustix::process::Signal;

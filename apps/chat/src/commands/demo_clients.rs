@@ -17,9 +17,9 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use chat::client::say;
-use chat::cursor::RoomUpdate;
-use chat::follower::{Follower, FollowerEvent, Start};
-use chat::message::{ChatMessage, Line};
+use chat::client::cursor::RoomUpdate;
+use chat::client::follower::{Follower, FollowerEvent, Start};
+use chat::machine::message::{ChatMessage, Line};
 
 /// Running clients that write to a room, each with its own certificate. Dropping this value aborts
 /// them.

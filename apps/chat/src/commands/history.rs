@@ -1,7 +1,7 @@
 //! `history`: prints the messages of a room.
 
 use chat::client::history;
-use chat::room::{PAGE_MESSAGES_MAX, Span};
+use chat::machine::room::{PAGE_MESSAGES_MAX, Span};
 use clap::Args;
 use paxos_app::exit::Exit;
 use paxos_app::options::{Common, ReadOption};

@@ -2,7 +2,7 @@
 
 use chat::client::members;
 use chat::machine::{PRIVATE_ROOMS_MAX, ROOMS_PER_CREATOR_MAX};
-use chat::members::{MEMBERS_MAX, check_invited, parse_member};
+use chat::machine::members::{MEMBERS_MAX, check_invited, parse_member};
 use chat::{ChatCommand, ChatError, ChatService};
 use clap::Args;
 use paxos_actors::client::{Read, ReadLevel};

@@ -13,7 +13,7 @@ use std::time::Duration;
 use chat::MessageIds;
 use chat::client::say;
 use chat::machine::{LINES_MAX, check_text};
-use chat::message::{Line, TEXT_MAX};
+use chat::machine::message::{Line, TEXT_MAX};
 use clap::Args;
 use paxos_actors::Client;
 use paxos_actors::client::ClientError;

@@ -7,7 +7,7 @@ use std::thread;
 
 use anyhow::Context;
 use chat::machine::LINES_MAX;
-use chat::message::{Line, TEXT_MAX};
+use chat::machine::message::{Line, TEXT_MAX};
 use paxos_app::exit::{Exit, Fault};
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::io::ioctl_fionread;

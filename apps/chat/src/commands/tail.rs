@@ -1,9 +1,9 @@
 //! `tail`: prints the newest messages of a room and, with `-f`, new ones as they arrive.
 
 use chat::client::history;
-use chat::cursor::RoomUpdate;
-use chat::follower::{Follower, FollowerEvent, Start};
-use chat::room::Span;
+use chat::client::cursor::RoomUpdate;
+use chat::client::follower::{Follower, FollowerEvent, Start};
+use chat::machine::room::Span;
 use clap::Args;
 use paxos_actors::Client;
 use paxos_actors::client::{ClientConfig, ReadLevel, ReadSource};

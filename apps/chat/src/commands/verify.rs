@@ -1,9 +1,9 @@
 //! `verify`: checks that nodes store the same messages.
 
 use chat::client::{digest, history};
-use chat::comparison::{Comparison, Difference};
-use chat::message::ChatMessage;
-use chat::room::{Digest, PAGE_MESSAGES_MAX, Span};
+use chat::client::comparison::{Comparison, Difference};
+use chat::machine::message::ChatMessage;
+use chat::machine::room::{Digest, PAGE_MESSAGES_MAX, Span};
 use clap::Args;
 use paxos_actors::Client;
 use paxos_actors::client::ReadLevel;

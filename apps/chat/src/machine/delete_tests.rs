@@ -9,8 +9,8 @@ use paxos_testkit::{Local, Random};
 use paxos_actors::service::FrameworkVersion;
 
 use super::*;
-use crate::limits::{DELETED_ROOMS_MAX, ROOMS_MAX};
-use crate::room::{RoomPage, Span};
+use crate::machine::limits::{DELETED_ROOMS_MAX, ROOMS_MAX};
+use crate::machine::room::{RoomPage, Span};
 
 fn say(room: &str) -> ChatCommand {
     let lines = vec![Line { said_at: 7, text: "hi".to_owned() }];

@@ -8,9 +8,9 @@ use super::{
     ROOMS_PER_CREATOR_MAX, TOPIC_PREFIX, check_name, private_topic_prefix,
 };
 use crate::legacy;
-use crate::member_lists::listed_room;
-use crate::members::{MEMBERS_MAX, MemberList, check_invited, is_identity};
-use crate::room::Room;
+use crate::machine::member_lists::listed_room;
+use crate::machine::members::{MEMBERS_MAX, MemberList, check_invited, is_identity};
+use crate::machine::room::Room;
 
 impl ChatService {
     /// The access rule. It needs no version, because earlier versions have no private rooms and no

@@ -4,9 +4,9 @@ use paxos_testkit::{DENIED, Local};
 use serde_json::to_value;
 
 use super::*;
-use crate::member_lists::list_name;
-use crate::members::{MEMBER_NAME_MAX, MEMBERS_MAX, parse_member};
-use crate::message::CHAIN_BEGINS;
+use crate::machine::member_lists::list_name;
+use crate::machine::members::{MEMBER_NAME_MAX, MEMBERS_MAX, parse_member};
+use crate::machine::message::CHAIN_BEGINS;
 
 const ADA: &str = "client/ada";
 const BOB: &str = "client/bob";

@@ -1,7 +1,7 @@
 //! The commands of the first version.
 
 use super::*;
-use crate::message::CHAIN_BEGINS;
+use crate::machine::message::CHAIN_BEGINS;
 use paxos_testkit::Local;
 use proptest::prelude::*;
 

@@ -14,7 +14,7 @@ use tokio::time::sleep;
 
 use crate::client::schedule::{RenewalSchedule, RenewalStep};
 use crate::client::{AcquireError, LockClient, OpenSession};
-use crate::ids::{LockSession, Token};
+use crate::machine::ids::{LockSession, Token};
 use crate::machine::LockCommand;
 
 /// Longest sleep between two looks at the clock. Timers of the runtime stand still while the

@@ -32,14 +32,14 @@ use tokio::runtime::Handle;
 use tokio::time::{sleep, timeout};
 
 use crate::client::schedule::{RenewalSchedule, RenewalStep};
-use crate::client_info::ClientInfo;
-use crate::error::LockServiceError;
-use crate::event::session_topic;
-use crate::ids::{LockSession, Token};
-use crate::locks::{IfHeld, LockMode, LockState};
+use crate::machine::client_info::ClientInfo;
+use crate::machine::error::LockServiceError;
+use crate::machine::event::session_topic;
+use crate::machine::ids::{LockSession, Token};
+use crate::machine::locks::{IfHeld, LockMode, LockState};
 use crate::machine::{Answer, Done, LockCommand, LockServiceV2, LockView, Query, WaiterView};
-use crate::session_times::SessionTimes;
-use crate::starts::{Period, StartRequest};
+use crate::machine::session_times::SessionTimes;
+use crate::machine::starts::{Period, StartRequest};
 
 pub use self::guard::{Guard, Loss};
 pub use self::waiter::{Grant, LockWaiter};

@@ -5,7 +5,7 @@ use std::time::Duration;
 use paxos_actors::Time;
 
 use crate::client::{PAUSE, RENEWALS};
-use crate::session_times::SessionTimes;
+use crate::machine::session_times::SessionTimes;
 
 /// The renewal schedule of a held lock, in time of the holder's clock. All times are arguments.
 ///

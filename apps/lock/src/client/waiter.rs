@@ -9,9 +9,9 @@ use tokio::time::{sleep, timeout};
 use crate::client::{
     AcquireError, AcquireOptions, LATE_ANSWERS_MAX, LockClient, OpenSession, PAUSE, Wait,
 };
-use crate::error::LockServiceError;
-use crate::ids::Token;
-use crate::last_start::{LastStart, StartState};
+use crate::machine::error::LockServiceError;
+use crate::machine::ids::Token;
+use crate::machine::last_start::{LastStart, StartState};
 
 /// Pause before a waiter that has lost its place asks a full service again.
 const FULL_PAUSE: Duration = Duration::from_secs(1);

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap::Args;
 use lock::Period;
-use lock::starts::LastStart;
+use lock::machine::starts::LastStart;
 use paxos_app::options::parse_seconds;
 use paxos_app::output::Output;
 

@@ -12,7 +12,7 @@ use paxos_app::options::Common;
 use paxos_app::output::Output;
 use tokio::time::{sleep, timeout};
 
-use lock::locks::is_name;
+use lock::machine::locks::is_name;
 use lock::machine::{HolderView, LockView};
 use lock::{
     AcquireError, AcquireOptions, LockClient, LockMode, LockServiceError, LockSession, Wait,

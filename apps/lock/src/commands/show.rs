@@ -7,7 +7,7 @@ use paxos_app::options::{Common, ReadOption};
 use paxos_app::output::Output;
 
 use lock::machine::{HolderView, LockView};
-use lock::starts::{LastStart, StartState};
+use lock::machine::starts::{LastStart, StartState};
 use lock::{LockMode, Token};
 
 use crate::commands::shared::{RESTORE_WAIT, others, parse_name, rfc3339, seconds, with_locks};

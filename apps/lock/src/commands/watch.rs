@@ -12,7 +12,7 @@ use paxos_app::output::Output;
 use serde::Serialize;
 use tokio::time::sleep;
 
-use lock::event::{LockEvent, lock_topic};
+use lock::machine::event::{LockEvent, lock_topic};
 use lock::machine::LockView;
 use lock::{LockClient, LockMode, LockSession, Token};
 

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use chat::cursor::RoomUpdate;
+use chat::client::cursor::RoomUpdate;
 
 use super::Detection::Seeds;
 use super::role_bugs::replicas;

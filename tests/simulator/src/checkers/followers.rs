@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
-use chat::cursor::RoomUpdate;
+use chat::client::cursor::RoomUpdate;
 
 use super::rooms::RoomHistory;
 

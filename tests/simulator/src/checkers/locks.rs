@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::hash::{Hash, Hasher};
 
 use derive_more::AddAssign;
-use lock::event::LockEvent;
+use lock::machine::event::LockEvent;
 use lock::{IfHeld, LockMode, LockSession, SessionTimes};
 use paxos_core::{Ballot, NodeId, SessionId, Slot, Time};
 use rustc_hash::FxHasher;

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use chat::machine::{RoomSummary, topic};
-use chat::message::CHAIN_BEGINS;
+use chat::machine::message::CHAIN_BEGINS;
 use chat::{ChatCommand, ChatEvent, ChatMessage, Line, MessageIds};
 use paxos_core::Event;
 

@@ -5,9 +5,9 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use chat::cursor::{Cursor, RoomUpdate};
+use chat::client::cursor::{Cursor, RoomUpdate};
 use chat::machine::topic;
-use chat::message::CHAIN_BEGINS;
+use chat::machine::message::CHAIN_BEGINS;
 use paxos_core::internal::Page;
 use paxos_core::{NodeId, Position, TopicFilter};
 

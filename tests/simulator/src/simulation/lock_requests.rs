@@ -4,7 +4,7 @@
 use std::hash::{Hash, Hasher};
 use std::time::Duration;
 
-use lock::starts::StartRequest;
+use lock::machine::starts::StartRequest;
 use lock::{
     ClientInfo, Done, IfHeld, LockCommand, LockMode, LockServiceError, LockSession, LockState,
     Period, SessionTimes, Token,

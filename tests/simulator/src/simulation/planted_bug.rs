@@ -5,7 +5,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use chat::cursor::RoomUpdate;
+use chat::client::cursor::RoomUpdate;
 use parking_lot::Mutex;
 use paxos_actors::internal::{Applier, Disk, DiskError, EvictedLog, MemoryDisk};
 use paxos_core::internal::{

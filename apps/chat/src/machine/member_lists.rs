@@ -8,9 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use crate::members::{MEMBERS_MAX, MemberList};
-use crate::message::Line;
-use crate::room::{PAGE_MESSAGES_MAX, Room, Span};
+use crate::machine::members::{MEMBERS_MAX, MemberList};
+use crate::machine::message::Line;
+use crate::machine::room::{PAGE_MESSAGES_MAX, Room, Span};
 
 const PREFIX: &str = "members of ";
 

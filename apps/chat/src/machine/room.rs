@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use serde::{Deserialize, Serialize};
 
-use crate::message::{CHAIN_BEGINS, ChatMessage, Line, RESTORED_ID_MIN, chained};
+use crate::machine::message::{CHAIN_BEGINS, ChatMessage, Line, RESTORED_ID_MIN, chained};
 
 /// Maximum number of messages in a room. Beyond it, the oldest ones are deleted.
 pub(crate) const ROOM_MESSAGES_MAX: usize = 100_000;
@@ -190,7 +190,7 @@ fn fitting<'a>(messages: impl Iterator<Item = &'a ChatMessage>, limit: usize) ->
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::message::TEXT_MAX;
+    use crate::machine::message::TEXT_MAX;
 
     fn line(text: &str) -> Line {
         Line { said_at: 0, text: text.to_owned() }

@@ -5,8 +5,8 @@ use std::collections::VecDeque;
 use paxos_actors::service::Slot;
 use thiserror::Error;
 
-use crate::message::{CHAIN_BEGINS, ChatMessage, RESTORED_ID_MIN};
-use crate::room::{PAGE_MESSAGES_MAX, RoomPage, Span};
+use crate::machine::message::{CHAIN_BEGINS, ChatMessage, RESTORED_ID_MIN};
+use crate::machine::room::{PAGE_MESSAGES_MAX, RoomPage, Span};
 
 /// What a follower receives from a room.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -214,8 +214,8 @@ impl Cursor {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::message::{Line, RESTORED_ID_MIN};
-    use crate::room::Room;
+    use crate::machine::message::{Line, RESTORED_ID_MIN};
+    use crate::machine::room::Room;
 
     fn room(count: u64) -> Room {
         let mut room = Room::default();

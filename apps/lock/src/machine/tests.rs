@@ -15,7 +15,7 @@ use crate::{
 mod clients;
 mod faults;
 mod leader_changes;
-#[path = "../../../paxos-core/tests/support/repetitions.rs"]
+#[path = "../../../../paxos-core/tests/support/repetitions.rs"]
 mod repetitions;
 mod restores;
 mod shared;
@@ -40,7 +40,7 @@ const ADMIN: usize = 2;
 struct Scenario {
     driver: Driver<LockServiceV2>,
     /// The published events with their topics.
-    events: Vec<(String, crate::event::LockEvent)>,
+    events: Vec<(String, crate::machine::event::LockEvent)>,
     sequences: [u64; 3],
     /// The number at which the last restore has continued.
     first_number: u64,
@@ -172,7 +172,7 @@ impl Scenario {
     fn notified(&self) -> Vec<&str> {
         let granted = self.events.iter().filter(|(topic, event)| {
             topic.starts_with("session/")
-                && matches!(event, crate::event::LockEvent::Granted { .. })
+                && matches!(event, crate::machine::event::LockEvent::Granted { .. })
         });
         granted.map(|(topic, _)| topic.as_str()).collect()
     }

@@ -9,8 +9,8 @@ use serde::Serialize;
 use tokio::task::JoinSet;
 
 use crate::client::{digest, history};
-use crate::message::ChatMessage;
-use crate::room::{Digest, Span};
+use crate::machine::message::ChatMessage;
+use crate::machine::room::{Digest, Span};
 
 /// Nodes that store a room, for comparison.
 pub struct Comparison {
@@ -127,7 +127,7 @@ fn agree(digests: &[Digest]) -> bool {
 }
 
 /// A binary search for the first id at which `agree_upto` returns false. The hashes after that id
-/// differ too: see [`crate::message::chained`].
+/// differ too: see [`crate::machine::message::chained`].
 async fn search<E>(
     first: u64,
     last: u64,

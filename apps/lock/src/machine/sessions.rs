@@ -6,13 +6,13 @@ use std::time::Duration;
 use paxos_actors::{AccessContext, Context, Time};
 use serde::{Deserialize, Serialize};
 
-use crate::client_info::ClientInfo;
-use crate::error::LockServiceError;
-use crate::expiry::{self, Expiry};
-use crate::ids::{LockSession, next_number};
-use crate::session_times::SessionTimes;
+use crate::machine::client_info::ClientInfo;
+use crate::machine::error::LockServiceError;
+use crate::machine::expiry::{self, Expiry};
+use crate::machine::ids::{LockSession, next_number};
+use crate::machine::session_times::SessionTimes;
 
-pub use crate::limits::{NAMES_MAX, SESSIONS_MAX};
+pub use crate::machine::limits::{NAMES_MAX, SESSIONS_MAX};
 
 /// Marks the next tick among the deadlines. No session has this number.
 const TICK: LockSession = LockSession(0);

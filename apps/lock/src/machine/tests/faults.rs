@@ -216,7 +216,7 @@ fn names_times_and_lock_counts_have_limits() {
     );
     let a = scenario.open();
     assert_eq!(scenario.acquire(a, "two words"), Err(LockServiceError::BadName));
-    for number in 0..crate::sessions::NAMES_MAX {
+    for number in 0..crate::machine::sessions::NAMES_MAX {
         scenario.acquire(a, &format!("{number}")).unwrap();
     }
     assert_eq!(scenario.acquire(a, "more"), Err(LockServiceError::TooManyNames));

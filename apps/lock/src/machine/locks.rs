@@ -7,10 +7,10 @@ use paxos_actors::{Context, Time};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::error::LockServiceError;
-use crate::ids::{LockSession, Token, next_number};
+use crate::machine::error::LockServiceError;
+use crate::machine::ids::{LockSession, Token, next_number};
 
-pub use crate::limits::{LOCKS_MAX, NAME_MAX, QUEUE_MAX};
+pub use crate::machine::limits::{LOCKS_MAX, NAME_MAX, QUEUE_MAX};
 
 /// All locks.
 ///

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::error::LockServiceError;
-use crate::limits;
+use crate::machine::error::LockServiceError;
+use crate::machine::limits;
 
-pub use crate::ids::{LockSession, Token};
+pub use crate::machine::ids::{LockSession, Token};
 
 /// How much faster one clock may run than another, in percent. This is the default drift bound of a
 /// membership.

@@ -2,8 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::ids::{LockSession, Token};
-use crate::locks::LockMode;
+use crate::machine::ids::{LockSession, Token};
+use crate::machine::locks::LockMode;
 
 /// A change of a lock or of a session.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

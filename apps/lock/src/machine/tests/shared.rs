@@ -1,7 +1,7 @@
 //! Shared locks, and locks that are taken from their holders.
 
 use super::*;
-use crate::starts::{Period, StartRequest};
+use crate::machine::starts::{Period, StartRequest};
 
 impl Scenario {
     fn share(&mut self, session: LockSession) -> Result<LockState, LockServiceError> {

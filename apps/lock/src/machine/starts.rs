@@ -6,11 +6,11 @@ use std::time::{Duration, SystemTime};
 use paxos_actors::Time;
 use serde::{Deserialize, Serialize};
 
-use crate::error::LockServiceError;
-use crate::ids::Token;
+use crate::machine::error::LockServiceError;
+use crate::machine::ids::Token;
 
-pub use crate::last_start::{LastStart, StartState};
-pub use crate::limits::{PERIOD_MAX, PERIOD_MIN, STARTS_MAX};
+pub use crate::machine::last_start::{LastStart, StartState};
+pub use crate::machine::limits::{PERIOD_MAX, PERIOD_MIN, STARTS_MAX};
 
 /// The largest tolerance of a period. It is below a minute, so that a cron job that calls every
 /// minute does not start its command a minute early.

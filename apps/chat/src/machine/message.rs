@@ -3,7 +3,7 @@
 use paxos_actors::NodeId;
 use serde::{Deserialize, Serialize};
 
-use crate::limits::AUTHOR_MAX;
+use crate::machine::limits::AUTHOR_MAX;
 
 /// Maximum length of the text of a message, in bytes.
 pub const TEXT_MAX: usize = 4096;

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::LockCommand;
-use crate::starts::{Period, StartRequest};
+use crate::machine::starts::{Period, StartRequest};
 
 const PERIOD: Duration = Duration::from_secs(20);
 const PERIOD_MICROS: u64 = PERIOD.as_micros() as u64;

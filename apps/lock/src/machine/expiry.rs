@@ -22,7 +22,7 @@ use std::time::Duration;
 
 use paxos_actors::Time;
 
-use crate::session_times::SessionTimes;
+use crate::machine::session_times::SessionTimes;
 
 /// The first version of the service with these rules. They also need version 3 of the framework.
 pub(crate) const BOUNDED_SINCE: u32 = 3;

@@ -3,9 +3,9 @@
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use crate::ids::{LockSession, Token};
-use crate::last_start::LastStart;
-use crate::limits::{
+use crate::machine::ids::{LockSession, Token};
+use crate::machine::last_start::LastStart;
+use crate::machine::limits::{
     LOCKS_MAX, NAME_MAX, NAMES_MAX, PERIOD_MAX, QUEUE_MAX, SESSIONS_MAX, STARTS_MAX, TTL_MAX,
     TTL_MIN,
 };

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use paxos_actors::Time;
 
-use crate::locks::{LockTable, Note};
-use crate::session_times::SessionTimes;
+use crate::machine::locks::{LockTable, Note};
+use crate::machine::session_times::SessionTimes;
 
 /// The shortest wait is the default ttl: sessions from after the backup are not known.
 const WAIT_MIN: Duration = Duration::from_secs(10);
