@@ -18,7 +18,7 @@ use std::cell::Cell;
 use std::fmt;
 use std::marker::PhantomData;
 
-use paxos_simulator::checkers::counter_history::{Action, Call};
+use paxos_checkers::counter_history::{Action, Call};
 use todc_utils::linearizability::WGLChecker;
 use todc_utils::linearizability::history::{Action as Event, History};
 use todc_utils::specifications::Specification;

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use paxos_core::internal::Record;
 use paxos_core::{Effect, NodeId, RoleKind, Slot};
-use paxos_probes::role_state::edit;
+use paxos_checkers::role_state::edit;
 use serde_json::json;
 
 use super::bug::Bug;

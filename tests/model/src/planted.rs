@@ -23,7 +23,7 @@ use super::planted_changes::{
 };
 use super::properties::Rule;
 use super::verdict::{Verdict, check};
-use paxos_probes::role_state::edit;
+use paxos_checkers::role_state::edit;
 
 /// A planted bug.
 pub struct BugSearch {

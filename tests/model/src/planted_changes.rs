@@ -5,7 +5,7 @@ use serde_json::{Value as Json, json};
 
 use super::bug::Bug;
 use super::node::Node;
-use paxos_probes::role_state::{JsonState, edit};
+use paxos_checkers::role_state::{JsonState, edit};
 
 /// Phase 1 asks only the acceptors that govern the first open slot. Once they have promised, the
 /// leader assumes that the acceptors of the newest membership have promised too.

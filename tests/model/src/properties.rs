@@ -21,7 +21,7 @@ use super::compaction::properties::{
 use super::configuration::Configuration;
 use super::node::{CommandState, NodeFacts};
 use super::system::{State, System};
-use paxos_probes::{durability, promises};
+use paxos_checkers::{durability, promises};
 
 /// A rule that must hold in every state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -4,7 +4,8 @@
 use std::collections::BTreeMap;
 
 use paxos_core::Random;
-use paxos_simulator::checkers::{compare_and_set, counter_history, positions, registers, tokens};
+use paxos_simulator::checkers::{compare_and_set, positions, registers, tokens};
+use paxos_checkers::counter_history;
 use paxos_tests::searched_history::{SearchFailure, SearchLimits, search};
 
 /// The invocation and answer times of one operation.

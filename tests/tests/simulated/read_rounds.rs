@@ -7,7 +7,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use paxos_actors::driver::NodeStep;
 use paxos_core::{LocalMessage, Message, ReadLevel};
-use paxos_simulator::simulation::Sum;
+use paxos_checkers::sum::Sum;
 use paxos_virtual::{Cluster, LinkProfile, Printed, Trace, in_virtual_time};
 use tokio::task::JoinSet;
 use tokio::time::sleep;

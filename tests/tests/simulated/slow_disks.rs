@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use paxos_actors::driver::NodeStep;
 use paxos_core::{AcceptorMessage, Ballot, ElectionPolicy, Message, NodeId};
 use paxos_net::ClientConfig;
-use paxos_simulator::simulation::Sum;
+use paxos_checkers::sum::Sum;
 use paxos_tests::repetitions;
 use paxos_virtual::{Cluster, LinkProfile, Printed, Setup, Trace, in_virtual_time};
 use tokio::time::{Instant, sleep};

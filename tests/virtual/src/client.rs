@@ -8,9 +8,9 @@ use parking_lot::{Mutex, MutexGuard};
 use paxos_core::{Random, ReadLevel, Slot};
 use paxos_machines::Trace;
 use paxos_net::{Client, Read};
-use paxos_simulator::checkers::counter_history::{Action, Call};
-use paxos_simulator::checkers::stale_reads::StaleRead;
-use paxos_simulator::simulation::Sum;
+use paxos_checkers::counter_history::{Action, Call};
+use paxos_checkers::stale_reads::StaleRead;
+use paxos_checkers::sum::Sum;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 

@@ -11,7 +11,8 @@ use paxos_core::{ElectionOptions, ElectionPolicy, Member, MemberRole, Membership
 use paxos_machines::{ClusterSpec, Conditions, FAULT_KINDS, FaultKind, FaultPlan, node_address};
 use paxos_net::ClientConfig;
 use paxos_net::internal::Codec;
-use paxos_simulator::simulation::{DRIFT_PPM, Sum, quorums, separate_random};
+use paxos_checkers::draws::{DRIFT_PPM, quorums, separate_random};
+use paxos_checkers::sum::Sum;
 
 use crate::geography::Geography;
 use crate::service::{CounterKind, PaddedSum};

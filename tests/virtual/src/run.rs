@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use paxos_core::{NodeId, Random, ReadLevel, Slot};
 use paxos_machines::{CLIENTS_MAX, FaultCounts, FaultInjector, Printed, Trace, in_virtual_time};
-use paxos_simulator::checkers::{counter_history, stale_reads};
-use paxos_simulator::simulation::Sum;
+use paxos_checkers::{counter_history, stale_reads};
+use paxos_checkers::sum::Sum;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::byte_budget::ByteBudget;
@@ -249,7 +249,7 @@ async fn find_other_answer(
 
 #[cfg(test)]
 mod tests {
-    use paxos_simulator::simulation::Sum;
+    use paxos_checkers::sum::Sum;
 
     use super::*;
 

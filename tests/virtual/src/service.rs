@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use paxos_core::internal::Replica;
 use paxos_core::{Configurations, Context, Slot, StateMachine, Value};
-use paxos_simulator::simulation::Sum;
+use paxos_checkers::sum::Sum;
 use serde::{Deserialize, Serialize};
 
 /// The service of a cluster.

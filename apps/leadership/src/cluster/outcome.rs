@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use paxos_core::NodeId;
 use paxos_net::ClientConfig;
-use paxos_simulator::checkers::counter_history::{Action, Call};
+use paxos_checkers::counter_history::{Action, Call};
 
 use super::observer::Observations;
 

@@ -7,7 +7,7 @@ use clap::Args;
 use paxos_actors::config::TimerMode;
 use paxos_core::{ElectionOptions, Membership, NodeId, Random};
 use paxos_net::ClientConfig;
-use paxos_simulator::checkers::counter_history::{self, Call};
+use paxos_checkers::counter_history::{self, Call};
 use paxos_virtual::{Clients, Cluster, Printed, Setup, Trace, in_virtual_time};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 

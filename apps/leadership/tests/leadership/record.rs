@@ -4,7 +4,7 @@ use leadership_traces::Trace;
 use paxos_actors::Node;
 use paxos_actors::node::bootstrap::{InitOptions, init};
 use paxos_app::internal::free_addresses;
-use paxos_simulator::simulation::Sum;
+use paxos_checkers::sum::Sum;
 
 use crate::{leadership, stdout_of};
 

@@ -11,7 +11,7 @@ use serde_json::json;
 
 use super::store::Snapshot;
 use crate::node::{NOW, Node, Step};
-use paxos_probes::role_state::edit;
+use paxos_checkers::role_state::edit;
 
 /// A time at which a fetch without progress is given up.
 const MUCH_LATER: Time = Time(3_600_000_000);

@@ -8,7 +8,7 @@ use serde_json::json;
 
 use crate::bug::Bug;
 use crate::node::Node;
-use paxos_probes::role_state::edit;
+use paxos_checkers::role_state::edit;
 
 /// An acceptor restarts without its trim point and the votes below it, and does not trim again.
 pub(crate) struct ForgetsTrim;

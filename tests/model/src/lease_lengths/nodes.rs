@@ -10,7 +10,7 @@ use paxos_core::{
 use serde_json::{Value as Json, json};
 
 use super::{LeaseLengths, LengthBug, LengthGoal};
-use paxos_probes::role_state::edit;
+use paxos_checkers::role_state::edit;
 
 /// The time after this number of ticks. A tick is 1 µs longer than a unit of length, so a grant
 /// ends in the same tick as its lease, and an error of one unit shows.

@@ -3,7 +3,7 @@
 use paxos_actors::internal::{DiskError, EvictedLog};
 use paxos_core::internal::{LoggedSlots, Promise, Replica, SnapshotSchedule, VoteFetch};
 use paxos_core::{Envelope, Message, ProposerMessage, Role, Slot, Value};
-use paxos_probes::role_state::edit;
+use paxos_checkers::role_state::edit;
 use serde_json::json;
 
 use super::Detection::Seeds;

@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use paxos_checkers::draws::DRIFT_PPM;
 use paxos_core::{ElectionPolicy, FrameworkVersion};
 
-use crate::simulation::{DRIFT_PPM, FaultKind, FaultRate, Plan, Settings};
+use crate::simulation::{FaultKind, FaultRate, Plan, Settings};
 
 /// Lets all nodes run the latest release.
 pub(super) fn latest_framework(plan: Plan) -> Plan {

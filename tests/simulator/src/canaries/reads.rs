@@ -7,7 +7,7 @@ use paxos_core::{
     AcceptorMessage, Ballot, Configurations, Effect, Envelope, Input, LocalMessage, MemberRole,
     Message, NodeId, Proposer, ProposerMessage, ProposerOptions, ReadLevel, Role, Slot,
 };
-use paxos_probes::role_state::JsonState;
+use paxos_checkers::role_state::JsonState;
 use serde_json::json;
 
 use super::Detection::{Scenario, Seeds};

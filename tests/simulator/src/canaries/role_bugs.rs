@@ -7,7 +7,7 @@ use paxos_core::{
     Acceptor, Effect, Input, Learner, LocalMessage, Membership, Message, NodeId, Proposer, Role,
     RoleKind, Slot, Time, Value,
 };
-pub(super) use paxos_probes::role_state::edit;
+pub(super) use paxos_checkers::role_state::edit;
 
 use crate::simulation::{AnyRole, Comparison, PlantedBug, Services};
 

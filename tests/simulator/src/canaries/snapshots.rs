@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use paxos_checkers::draws::DRIFT_PPM;
 use paxos_core::{
     Configurations, Effect, Envelope, Input, LearnerMessage, LocalMessage, Message, NodeId,
     ProposerMessage, Role, RoleKind, Slot, Time,
 };
-use paxos_probes::role_state::JsonState;
+use paxos_checkers::role_state::JsonState;
 use serde_json::json;
 
 use super::Detection::Seeds;
@@ -18,7 +19,7 @@ use super::plans::frequent_faults;
 use super::role_bugs::{edit, ignoring, learners, proposers, roles, sent};
 use super::{Canary, Property};
 use crate::simulation::snapshot_fields::{Sessions, State, edit_snapshot};
-use crate::simulation::{AnyRole, DRIFT_PPM, FaultKind, FaultRate, Plan, PlantedBug};
+use crate::simulation::{AnyRole, FaultKind, FaultRate, Plan, PlantedBug};
 
 pub(super) const CANARIES: &[Canary] = &[
     Canary {

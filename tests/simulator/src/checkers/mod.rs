@@ -1,11 +1,9 @@
 //! One checker for each guarantee. Checkers use disks, messages and client histories, not the state
 //! of a node. Each error message begins with the name of its checker.
 
-pub mod agreement;
 pub mod ancestry;
 pub mod command_log;
 pub mod compare_and_set;
-pub mod counter_history;
 pub mod counters;
 pub mod dates;
 pub mod drops;
@@ -14,27 +12,20 @@ pub mod history_file;
 pub mod holders;
 pub mod keys;
 pub mod leader_reports;
-pub mod leadership;
-pub mod leases;
 pub mod locks;
-pub mod memberships;
 pub mod memory;
 pub mod outages;
 pub mod positions;
-pub mod recovery;
 pub mod registers;
 pub mod replication;
 pub mod rooms;
-pub mod snapshots;
-pub mod stale_reads;
 pub mod time;
 pub mod timers;
 mod timing;
 pub mod tokens;
 pub mod watches;
-pub mod window;
 
-pub use paxos_probes::{durability, promises};
+pub use paxos_checkers::{agreement, counter_history, durability, leadership, leases, memberships, promises, recovery, snapshots, stale_reads, window};
 
 /// The names with which the error messages of the checkers begin.
 pub const CHECKERS: [&str; 31] = [

@@ -132,7 +132,7 @@ mod tests {
     use paxos_core::{Ballot, LocalMessage};
 
     use super::*;
-    use crate::simulation::Sum;
+    use paxos_checkers::sum::Sum;
 
     const N: NodeId = NodeId(1);
 

@@ -14,12 +14,6 @@ use super::workload::Workload;
 use crate::checkers::command_log;
 use crate::checkers::counter_history::{Action, Call};
 
-// A link to the file in `paxos-core`, so that the package contains it.
-#[path = "sum.rs"]
-mod sum;
-
-pub use sum::Sum;
-
 /// If the plan has idempotency keys, one in this many commands has one. Each enlarges the state.
 pub(super) const KEY_ONE_IN: u64 = 32;
 

@@ -7,6 +7,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use derive_more::AddAssign;
+use paxos_checkers::draws::separate_random;
 use paxos_core::internal::{DropEntry, Outcome};
 use paxos_core::{FrameworkVersion, NodeId, Random, Slot, Value};
 use serde::{Deserialize, Serialize};
@@ -15,7 +16,7 @@ use super::client::{Client, ClientOperation, PendingOperation};
 use super::events::Event;
 use super::failing_hooks::HookDefects;
 use super::faults::StopKind;
-use super::plan::{FaultKind, FaultRate, Plan, separate_random};
+use super::plan::{FaultKind, FaultRate, Plan};
 use super::services::Service;
 use super::world::World;
 use crate::checkers::drops::{Drops, is_dropped};

@@ -6,10 +6,10 @@
 
 use std::time::Duration;
 
+use paxos_checkers::draws::separate_random;
 use paxos_core::{Envelope, Input, LeaderChange, LocalMessage, Message, NodeId, Random, RoleKind};
 
 use super::events::Event;
-use super::plan::separate_random;
 use super::world::World;
 
 /// A message is held back for up to one of these times.

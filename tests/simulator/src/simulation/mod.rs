@@ -52,14 +52,11 @@ mod upkeep;
 mod workload;
 mod world;
 
-pub use crate::checkers::leases::held_duration;
 pub use adaptation::{Adaptation, AdaptationCounts, ROUND_TRIP_MAX};
-pub use client::Sum;
 pub use failing_commands::{DropCounts, FailingCommands};
 pub use host::CLUSTER;
 pub use late_faults::LateFaults;
-pub use plan::{DRIFT_PPM, FAULT_KINDS, FaultCounts, FaultKind, FaultRate, Plan, Settings};
-pub use plan::{quorums, separate_random};
+pub use plan::{FAULT_KINDS, FaultCounts, FaultKind, FaultRate, Plan, Settings};
 pub use planted_bug::{AnyRole, Comparison, NoPlantedBug, PlantedBug, WatchQuery};
 pub use queues::QueueCounts;
 pub use report::{Counts, Report};

@@ -8,10 +8,8 @@ use std::time::Duration;
 
 use paxos_actors::internal::QueueLimits;
 use paxos_core::internal::{AcceptorOptions, LearnerOptions, Quorums, SnapshotSyncOptions};
-use paxos_core::{
-    ElectionOptions, ElectionPolicy, FrameworkVersion, Member, MemberRole, Membership, NodeId,
-    ProposerOptions, Random, SessionLimits, StateMachine,
-};
+use paxos_core::{ElectionOptions, ElectionPolicy, FrameworkVersion, Member, MemberRole, Membership, NodeId, ProposerOptions, Random, SessionLimits, StateMachine};
+use paxos_checkers::draws::{DRIFT_PPM, quorums, separate_random};
 pub use paxos_machines::{FAULT_KINDS, FaultKind};
 
 use super::adaptation::Adaptation;
@@ -452,14 +450,6 @@ fn policy(random: &Random) -> ElectionPolicy {
 /// Maximum time that a node is busy with a message.
 const HANDLING_MAX: Duration = Duration::from_micros(500);
 
-/// A separate random generator, which does not change the later draws of `random`.
-pub fn separate_random(random: &Random) -> Random {
-    Random::new(!random.clone().draw())
-}
-
-/// The drift between two clocks at the rates 0.5 and 1.5: one is three times as fast.
-pub const DRIFT_PPM: u64 = 2_000_000;
-
 fn needs_other_nodes(fault: FaultKind) -> bool {
     matches!(fault, FaultKind::Partition | FaultKind::LinkFlap | FaultKind::LeadershipTransfer)
 }
@@ -548,25 +538,6 @@ fn with_read_replica(random: &Random, mut membership: Membership) -> Membership 
         last.role = MemberRole::ReadReplica;
     }
     membership
-}
-
-/// Majority quorums of `count` acceptors in half of the draws, otherwise flexible or weighted ones.
-pub fn quorums(random: &mut Random, count: u64) -> Quorums {
-    let acceptors = (1..=count).map(NodeId);
-    let quorums = match random.below(4) {
-        0 => {
-            let phase2 = 1 + random.below(count);
-            Quorums::flexible(acceptors, count + 1 - phase2, phase2)
-        }
-        1 => {
-            let weights: BTreeMap<_, _> =
-                acceptors.map(|node| (node, 1 + random.below(3))).collect();
-            let total: u64 = weights.values().sum();
-            Quorums::weighted(weights, total / 2 + 1, total / 2 + 1)
-        }
-        _ => Quorums::majority(acceptors),
-    };
-    quorums.expect("the thresholds exceed the total")
 }
 
 /// The number of faults that occurred, by kind.

@@ -3,7 +3,7 @@
 
 use paxos_core::{NodeId, ReadLevel};
 use paxos_net::Client;
-use paxos_simulator::simulation::Sum;
+use paxos_checkers::sum::Sum;
 
 use crate::virtual_time::three_nodes;
 

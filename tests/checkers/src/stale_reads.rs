@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use paxos_core::Slot;
 
-use super::counter_history::{Action, Call};
+use crate::counter_history::{Action, Call};
 
 /// A read of a counter, and its answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use paxos_core::internal::Record;
 use paxos_core::{Ballot, Membership, NodeId, Slot, Value};
 
-use super::memberships::Memberships;
+use crate::memberships::Memberships;
 
 /// Checks synced records and applied values.
 #[derive(Debug)]
@@ -27,7 +27,7 @@ impl Agreement {
         &self.memberships
     }
 
-    /// The life with this [`member_id`](super::memberships::member_id) has synced a record.
+    /// The life with this [`member_id`](crate::memberships::member_id) has synced a record.
     ///
     /// # Errors
     /// A description of the violation.

@@ -1,0 +1,1 @@
+../../../paxos-core/tests/support/sum.rs

@@ -1,1 +1,0 @@
-../../../../paxos-core/tests/support/sum.rs
