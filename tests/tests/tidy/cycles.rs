@@ -13,7 +13,7 @@ const LIBRARIES: [&str; 18] = [
     "paxos-actors",
     "paxos-actors/kv",
     "paxos-actors/sqlite",
-    "apps/common",
+    "paxos-actors/app",
     "apps/chat",
     "apps/counter",
     "apps/disk_kv",
@@ -23,8 +23,8 @@ const LIBRARIES: [&str; 18] = [
     "apps/lock",
     "apps/lock/job",
     "apps/sql",
-    "tests/machines",
-    "tests/testkit",
+    "paxos-actors/machines",
+    "paxos-actors/testkit",
     "tests/virtual",
 ];
 

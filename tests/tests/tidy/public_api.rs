@@ -60,7 +60,7 @@ fn the_roles_the_gateway_and_the_client_name_no_release() {
 fn another_crate_uses_each_internal_item() {
     let files = rust_files(&root());
     let mut unused = Vec::new();
-    for library in ["paxos-core", "paxos-net", "paxos-actors", "apps/common"] {
+    for library in ["paxos-core", "paxos-net", "paxos-actors", "paxos-actors/app"] {
         let source = root().join(library).join("src");
         let others = files.iter().filter(|path| !path.starts_with(&source));
         let others: String = others.map(|path| fs::read_to_string(path).unwrap()).collect();

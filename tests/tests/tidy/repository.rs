@@ -49,7 +49,7 @@ pub fn rust_files(folder: &Path) -> Vec<PathBuf> {
 /// The Rust files of the crates that users build.
 pub fn product_files() -> Vec<PathBuf> {
     let folders =
-        ["paxos-core", "paxos-net", "paxos-actors", "apps", "tests/testkit", "tests/machines"];
+        ["paxos-core", "paxos-net", "paxos-actors", "apps", "paxos-actors/testkit", "paxos-actors/machines"];
     folders.iter().flat_map(|folder| rust_files(&root().join(folder))).collect()
 }
 

@@ -161,8 +161,8 @@ fn virtual_time_files() -> Vec<PathBuf> {
         "paxos-net/src",
         "paxos-actors/src",
         "apps/leadership/src/cluster",
-        "tests/machines/src",
-        "tests/testkit/src",
+        "paxos-actors/machines/src",
+        "paxos-actors/testkit/src",
         "tests/virtual/src",
     ];
     folders.iter().flat_map(|folder| rust_files(&root().join(folder))).collect()
