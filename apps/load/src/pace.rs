@@ -1,4 +1,4 @@
-//! When the clients of a benchmark send their operations. `tests/peers` includes this file, so all
+//! When the clients of a benchmark send their operations. `tests/bench/peers` includes this file, so all
 //! systems get the same load.
 
 use std::time::{Duration, Instant};

@@ -1,4 +1,4 @@
-//! The load for `tests/netns/partitions`.
+//! The load for `tests/bench/regions/partitions`.
 
 use std::time::{Duration, Instant};
 

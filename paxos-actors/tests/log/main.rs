@@ -1,5 +1,5 @@
 //! Scenarios of the durable log: what is written, what a crash or a fault leaves, and what is read
-//! back. Test names that begin with an id refer to `tests/docs/faults.md`.
+//! back. Test names that begin with an id refer to `tests/search/docs/faults.md`.
 
 #![allow(clippy::unwrap_used, reason = "a test may fail anywhere")]
 

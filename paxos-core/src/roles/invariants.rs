@@ -9,7 +9,7 @@
 //! after each input. So it looks at the ends of a map, and never at all its slots.
 //!
 //! Both have a name, which the comment of their invariant gives after "Checked by". For each name,
-//! `tests/planted-edits` has an edit of the role that makes it fail.
+//! `tests/search/planted-edits` has an edit of the role that makes it fail.
 
 /// Panics unless the invariant holds.
 #[track_caller]

@@ -165,7 +165,7 @@ fn report(canaries: &[&Canary], starts: &[u64], table: &str, jobs: usize) -> Exi
     if missed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-/// A row of the table of `tests/docs/simulator.md`.
+/// A row of the table of `tests/search/docs/simulator.md`.
 fn row(canary: &Canary, outcomes: &[&Outcome]) -> String {
     let mut checkers: Vec<&str> = Vec::new();
     let mut seeds = Vec::new();

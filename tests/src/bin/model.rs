@@ -77,7 +77,7 @@ replicas, and commands are those of each slot. Crashes include shutdowns and pow
 In form-*, two commands order waiting hosts to form a cluster. There, acceptors are the hosts.
 
 Messages can be lost, duplicated and reordered without limit, between nodes and inside a node.
-tests/docs/model-check.md describes what is checked and what is not.
+tests/search/docs/model-check.md describes what is checked and what is not.
 
 Exit codes: 0 all passed, 1 a rule is violated or a planted bug is missed, 64 usage error.
 

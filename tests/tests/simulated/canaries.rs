@@ -1,5 +1,5 @@
 //! Tests of the canaries: a plant that does nothing changes no run, each checker detects a canary,
-//! and the table in `tests/docs/simulator.md` is complete. The program `canaries` runs
+//! and the table in `tests/search/docs/simulator.md` is complete. The program `canaries` runs
 //! all of them.
 
 use std::collections::BTreeSet;
@@ -240,7 +240,7 @@ fn the_table_has_a_row_for_each_canary() {
     assert_eq!(rules.len(), all().count(), "two canaries break the same rule");
     let safety = all().filter(|canary| canary.property == Property::Safety).count();
     assert!(ids.len() >= 30 && safety >= 20, "{} canaries, {safety} of safety", ids.len());
-    let page = include_str!("../../docs/simulator.md");
+    let page = include_str!("../../search/docs/simulator.md");
     let (_, table) = page.split_once("### All canaries").unwrap();
     let rows: BTreeSet<&str> = table
         .lines()

@@ -44,7 +44,7 @@ proptest! {
 
 #[test]
 fn every_parser_survives_the_inputs_that_made_it_fail() {
-    let corpus = Path::new(env!("CARGO_MANIFEST_DIR")).join("fuzz/corpus");
+    let corpus = Path::new(env!("CARGO_MANIFEST_DIR")).join("search/fuzz/corpus");
     for folder in fs::read_dir(corpus).unwrap() {
         let folder = folder.unwrap().path();
         let name = folder.file_name().unwrap().to_str().unwrap();

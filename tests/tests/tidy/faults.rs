@@ -4,9 +4,9 @@ use std::fs;
 
 use crate::repository::{assert_none, root, rust_files};
 
-/// The ids in the first column of `tests/docs/faults.md`.
+/// The ids in the first column of `tests/search/docs/faults.md`.
 fn ids() -> Vec<String> {
-    let table = fs::read_to_string(root().join("tests/docs/faults.md")).unwrap();
+    let table = fs::read_to_string(root().join("tests/search/docs/faults.md")).unwrap();
     let cells = table.lines().filter_map(|line| line.strip_prefix("| ")?.split(" |").next());
     let ids = cells.flat_map(|cell| cell.split(", ").map(str::to_lowercase));
     ids.filter(|id| id.ends_with(|c: char| c.is_ascii_digit())).collect()

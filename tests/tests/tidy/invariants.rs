@@ -74,7 +74,7 @@ fn every_invariant_of_the_roles_names_what_tests_it() {
 
 #[test]
 fn every_assertion_and_check_of_the_roles_has_a_planted_edit() {
-    let edited = first_arguments(&read("tests/planted-edits"), "breaking");
+    let edited = first_arguments(&read("tests/search/planted-edits"), "breaking");
     assert_eq!(checks(), edited.into_iter().collect());
 }
 

@@ -1,5 +1,5 @@
 //! Compares virtual time with real processes. Those need root, so their failovers are recorded in
-//! `real-processes.csv`, which `tests/regions/run --laboratory` writes.
+//! `real-processes.csv`, which `tests/bench/regions/run --laboratory` writes.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Tests of the command line of `leadership`. `tests/soak/comparison` checks more results with a
+//! Tests of the command line of `leadership`. `tests/system/soak/comparison` checks more results with a
 //! release build.
 #![allow(clippy::unwrap_used, reason = "a test may fail anywhere")]
 

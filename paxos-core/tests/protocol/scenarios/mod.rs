@@ -1,5 +1,5 @@
 //! Regression tests for mistakes that implementations of this protocol have made. Each test name
-//! begins with the id of the mistake in `tests/docs/faults.md`.
+//! begins with the id of the mistake in `tests/search/docs/faults.md`.
 
 mod agreement;
 mod ballots;

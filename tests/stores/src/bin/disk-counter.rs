@@ -1,4 +1,4 @@
-//! Nodes of the counter with a database. `tests/power/on-disk` uses them.
+//! Nodes of the counter with a database. `tests/system/power/on-disk` uses them.
 //!
 //! The variable `STORE` chooses the store: `keys`, `sqlite`, `memory`, or else redb. Without it,
 //! the name of a link to the program does. The ready stores also restore the backups of `counter`.

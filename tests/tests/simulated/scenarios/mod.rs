@@ -1,5 +1,5 @@
 //! Scenarios that need whole clusters: faults of networks and nodes, partitions, and pauses. Their
-//! ids are explained in `tests/docs/faults.md`. Scenarios of single roles are in
+//! ids are explained in `tests/search/docs/faults.md`. Scenarios of single roles are in
 //! `paxos-core/tests/protocol/scenarios`.
 
 mod determinism;

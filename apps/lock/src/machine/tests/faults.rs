@@ -1,4 +1,4 @@
-//! Known faults of other lock services, see `tests/docs/faults.md`.
+//! Known faults of other lock services, see `tests/search/docs/faults.md`.
 
 use std::cell::Cell;
 use std::rc::Rc;

@@ -1,4 +1,4 @@
-//! The service of the README with its allocator, for `tests/peers/bill`. `billed-store rounds` is
+//! The service of the README with its allocator, for `tests/bench/peers/bill`. `billed-store rounds` is
 //! the client of this service and of `disk_kv`.
 
 mod rounds;

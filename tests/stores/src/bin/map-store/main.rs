@@ -1,4 +1,4 @@
-//! The service of the README with the allocator of the system, for `tests/soak/state-memory`.
+//! The service of the README with the allocator of the system, for `tests/bench/state/state-memory`.
 //! `map-store measure` runs its clients.
 
 mod measure;

@@ -1,3 +1,0 @@
-//! The fuzz targets and their seeds. `tests/fuzz/run` builds and starts the fuzzer.
-
-pub mod targets;
