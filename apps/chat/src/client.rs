@@ -10,10 +10,10 @@ use std::time::{Duration, SystemTime};
 use paxos_actors::Client;
 use paxos_actors::client::{ClientError, Read, ReadLevel};
 
-use crate::machine::{Answer, ChatCommand, ChatError, ChatService, MessageIds, Query, RoomSummary};
 use crate::machine::member_lists::{WHOLE_LIST, list_name};
 use crate::machine::message::Line;
 use crate::machine::room::{Digest, PAGE_MESSAGES_MAX, RoomPage, Span};
+use crate::machine::{Answer, ChatCommand, ChatError, ChatService, MessageIds, Query, RoomSummary};
 
 impl Line {
     /// A line with the current time of this machine.

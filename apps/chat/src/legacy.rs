@@ -6,8 +6,8 @@ use paxos_actors::service::FrameworkVersion;
 use paxos_actors::service::migrated::{StoredPart, convert};
 use serde::Deserialize;
 
-use crate::machine::{ChatCommand, ChatError, MessageIds};
 use crate::machine::message::Line;
+use crate::machine::{ChatCommand, ChatError, MessageIds};
 
 /// Whether a new room begins above the ids of all forgotten rooms. A service that contains this one
 /// may have run its own version 3 with release 0.2.0, which lacked the rule.

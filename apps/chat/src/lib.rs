@@ -15,8 +15,8 @@ mod legacy;
 #[doc(hidden)]
 pub mod machine;
 
+pub use machine::message::{ChatMessage, Line};
+pub use machine::room::{RoomPage, Span};
 pub use machine::{
     Answer, ChatCommand, ChatError, ChatEvent, ChatService, MessageIds, Query, topic_filters,
 };
-pub use machine::message::{ChatMessage, Line};
-pub use machine::room::{RoomPage, Span};

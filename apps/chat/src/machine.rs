@@ -88,9 +88,9 @@ pub enum ChatCommand {
     /// deleted room. Since version 3.
     ///
     /// The reply has no ids. [`ChatError::AuthorName`] means that `member` is no identity,
-    /// [`ChatError::Count`] that the room has [`MEMBERS_MAX`](crate::machine::members::MEMBERS_MAX) members,
-    /// and [`ChatError::TooMany`] that [`PRIVATE_ROOMS_MAX`] or [`ROOMS_PER_CREATOR_MAX`] is
-    /// reached.
+    /// [`ChatError::Count`] that the room has [`MEMBERS_MAX`](crate::machine::members::MEMBERS_MAX)
+    /// members, and [`ChatError::TooMany`] that [`PRIVATE_ROOMS_MAX`] or [`ROOMS_PER_CREATOR_MAX`]
+    /// is reached.
     Invite {
         /// The name of the room.
         room: String,

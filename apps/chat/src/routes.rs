@@ -13,13 +13,13 @@ use paxos_actors::service::Slot;
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, OpenApi, ToSchema};
 
-use chat::client::{digest, history, members, rooms};
 use chat::client::cursor::{Cursor, RoomUpdate};
 use chat::client::follower::{read_page, watch};
-use chat::machine::{ChatError, ChatEvent, check_name};
+use chat::client::{digest, history, members, rooms};
 use chat::machine::members::{check_invited, parse_member};
 use chat::machine::message::Line;
 use chat::machine::room::{PAGE_MESSAGES_MAX, Span};
+use chat::machine::{ChatError, ChatEvent, check_name};
 use chat::{ChatCommand, ChatService};
 
 use crate::commands::delete::DeletedRoom;

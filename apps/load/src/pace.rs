@@ -1,5 +1,5 @@
-//! When the clients of a benchmark send their operations. `tests/bench/peers` includes this file, so all
-//! systems get the same load.
+//! When the clients of a benchmark send their operations. `tests/bench/peers` includes this file,
+//! so all systems get the same load.
 
 use std::time::{Duration, Instant};
 

@@ -13,10 +13,10 @@ use crate::machine::error::LockServiceError;
 use crate::machine::expiry::BOUNDED_SINCE;
 use crate::machine::ids::{LockSession, Token};
 use crate::machine::locks::{IfHeld, Lock, LockMode, Waiter};
-use crate::machine::{Done, LockCommand};
 use crate::machine::session_times::SessionTimes;
 use crate::machine::sessions::{SessionEntry, SessionTable};
 use crate::machine::starts::StartTable;
+use crate::machine::{Done, LockCommand};
 
 /// Whether a change of leader extends a session only up to a bound. A service that contains this
 /// one may have run its own version 3 with release 0.2.0, which lacked the rule.

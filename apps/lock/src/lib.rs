@@ -21,6 +21,6 @@ pub use machine::client_info::ClientInfo;
 pub use machine::error::LockServiceError;
 pub use machine::event::LockEvent;
 pub use machine::locks::{IfHeld, LockMode, LockState};
-pub use machine::{Answer, Done, LockCommand, LockServiceV2, LockView, Query};
 pub use machine::session_times::{LockSession, SessionTimes, Token};
 pub use machine::starts::Period;
+pub use machine::{Answer, Done, LockCommand, LockServiceV2, LockView, Query};

@@ -26,12 +26,12 @@ use paxos_actors::{Context, StateMachine, Time};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use crate::legacy;
 use crate::machine::client_info::ClientInfo;
 use crate::machine::error::LockServiceError;
 use crate::machine::event::{LockEvent, lock_topic, session_topic};
 use crate::machine::expiry::{BOUNDED_SINCE, Expiry};
 use crate::machine::ids::{LockSession, Token};
-use crate::legacy;
 use crate::machine::locks::{IfHeld, Lock, LockMode, LockState, LockTable, Waiter, is_name};
 use crate::machine::session_times::SessionTimes;
 use crate::machine::sessions::{NAMES_MAX, SessionEntry, SessionTable};
@@ -632,36 +632,5 @@ impl LockServiceV2 {
         self.locks.check(first_token, |name, session| {
             self.sessions.get(session).is_some_and(|session| session.names.contains(name))
         });
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use paxos_testkit::Local;
-
-    use super::*;
-
-    #[test]
-    fn a_new_ttl_applies_to_later_renewals_and_takes_no_time_back() {
-        let seconds = Duration::from_secs;
-        let mut service = Local::<LockServiceV2>::new();
-        let times = SessionTimes { ttl: seconds(20), grace: Duration::ZERO };
-        let opened = service.execute(LockCommand::Open { times, client: ClientInfo::default() });
-        let Ok(Done::Opened(session)) = opened else { panic!("{opened:?}") };
-        let amend = |ttl| LockCommand::Amend { session, ttl: Some(seconds(ttl)), command: None };
-        let expires =
-            |service: &Local<LockServiceV2>| service.state().sessions.get(session).unwrap().expires;
-        let first = expires(&service);
-
-        assert_eq!(service.execute(amend(0)), Err(LockServiceError::BadTimes));
-        let foreign = service.execute_as("client/eve", amend(120));
-        assert_eq!(foreign, Err(LockServiceError::NotYours { session }));
-        assert_eq!(expires(&service), first);
-
-        assert_eq!(service.execute(amend(120)), Ok(Done::Renewed));
-        let extended = expires(&service);
-        assert_eq!(extended.since(first).as_secs(), 105);
-        assert_eq!(service.execute(amend(1)), Ok(Done::Renewed));
-        assert_eq!(expires(&service), extended);
     }
 }

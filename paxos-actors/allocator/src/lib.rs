@@ -29,7 +29,7 @@ mod tests {
 
     /// The old value also shows that the option still has this number.
     #[test]
-    #[allow(unsafe_code)]
+    #[allow(unsafe_code, reason = "the crate mimalloc cannot read an option")]
     fn the_delay_rises_from_one_second_to_ten() {
         // SAFETY: No other thread of this program uses mimalloc.
         let delay = || unsafe { libmimalloc_sys::mi_option_get(PURGE_DELAY) };

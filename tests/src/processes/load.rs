@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use counter::{Answer, CounterCommand, CounterError, CounterService, Query};
+use paxos_checkers::counter_history::{Action, Call, check};
 use paxos_core::{ReadLevel, SessionId};
 use paxos_net::{Client, ClientConfig, ClientError};
-use paxos_checkers::counter_history::{Action, Call, check};
 use tokio::task::JoinSet;
 
 use crate::processes::wait::{TIMEOUT, until};

@@ -3,12 +3,14 @@
 use std::time::Duration;
 
 use paxos_actors::internal::StoredGate;
+use paxos_checkers::sum::Sum;
 use paxos_core::internal::GateOptions;
 use paxos_core::{FrameworkVersion, MemberRole, Membership, NodeId, StateMachine};
-use paxos_machines::{ClusterSpec, NoCheckers, Printed, Trace, VirtualCluster, in_virtual_time, node_address};
+use paxos_machines::{
+    ClusterSpec, NoCheckers, Printed, Trace, VirtualCluster, in_virtual_time, node_address,
+};
 use paxos_net::Symptom;
 use paxos_simulator::simulation::{Plan, run_with};
-use paxos_checkers::sum::Sum;
 use paxos_tests::short_or_full;
 use paxos_virtual::{PaddedAdd, PaddedSum};
 use tokio::time::sleep;

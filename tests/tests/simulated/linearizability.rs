@@ -3,9 +3,9 @@
 
 use std::collections::BTreeMap;
 
+use paxos_checkers::counter_history;
 use paxos_core::Random;
 use paxos_simulator::checkers::{compare_and_set, positions, registers, tokens};
-use paxos_checkers::counter_history;
 use paxos_tests::searched_history::{SearchFailure, SearchLimits, search};
 
 /// The invocation and answer times of one operation.

@@ -3,11 +3,14 @@
 use std::time::Duration;
 
 use paxos_actors::internal::Snapshots;
+use paxos_checkers::sum::Sum;
 use paxos_core::internal::Replica;
 use paxos_core::{MemberRole, Membership, NodeId, ReadLevel};
-use paxos_machines::{ClusterSpec, LinkProfile, NoCheckers, Printed, Trace, VirtualCluster, in_virtual_time, node_address};
+use paxos_machines::{
+    ClusterSpec, LinkProfile, NoCheckers, Printed, Trace, VirtualCluster, in_virtual_time,
+    node_address,
+};
 use paxos_simulator::simulation::{Counts, LateFaults, Plan, Situation, run_with};
-use paxos_checkers::sum::Sum;
 use paxos_tests::{repetitions, short_or_full};
 use tokio::time::{Instant, sleep};
 

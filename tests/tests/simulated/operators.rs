@@ -5,13 +5,16 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
+use paxos_checkers::sum::Sum;
 use paxos_core::internal::Quorums;
 use paxos_core::{MemberRole, Membership, NodeId, Random};
 use paxos_net::ClientError;
 use paxos_net::protocol::Refused;
-use paxos_checkers::sum::Sum;
 use paxos_tests::short_or_full;
-use paxos_virtual::{Bottleneck, Cluster, CounterKind, LinkProfile, PaddedAdd, PaddedSum, Printed, Setup, Trace, in_virtual_time};
+use paxos_virtual::{
+    Bottleneck, Cluster, CounterKind, LinkProfile, PaddedAdd, PaddedSum, Printed, Setup, Trace,
+    in_virtual_time,
+};
 use tokio::time::Instant;
 
 const MS: Duration = Duration::from_millis(1);

@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use paxos_actors::driver::NodeStep;
+use paxos_checkers::sum::Sum;
 use paxos_core::internal::ElectionMessage;
 use paxos_core::{Message, Random};
 use paxos_simulator::simulation::{Counts, Plan, run_with};
-use paxos_checkers::sum::Sum;
 use paxos_tests::short_or_full;
 use paxos_virtual::{Cluster, Printed, Trace, in_virtual_time};
 use tokio::time::{Instant, sleep};

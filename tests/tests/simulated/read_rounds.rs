@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use paxos_actors::driver::NodeStep;
-use paxos_core::{LocalMessage, Message, ReadLevel};
 use paxos_checkers::sum::Sum;
+use paxos_core::{LocalMessage, Message, ReadLevel};
 use paxos_virtual::{Cluster, LinkProfile, Printed, Trace, in_virtual_time};
 use tokio::task::JoinSet;
 use tokio::time::sleep;

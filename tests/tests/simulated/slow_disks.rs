@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use paxos_actors::driver::NodeStep;
+use paxos_checkers::sum::Sum;
 use paxos_core::{AcceptorMessage, Ballot, ElectionPolicy, Message, NodeId};
 use paxos_net::ClientConfig;
-use paxos_checkers::sum::Sum;
 use paxos_tests::repetitions;
 use paxos_virtual::{Cluster, LinkProfile, Printed, Setup, Trace, in_virtual_time};
 use tokio::time::{Instant, sleep};

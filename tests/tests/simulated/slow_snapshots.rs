@@ -3,12 +3,15 @@
 use std::ops::Range;
 use std::time::Duration;
 
+use paxos_checkers::counter_history::{self, Action, Call};
+use paxos_checkers::stale_reads;
 use paxos_core::{NodeId, Random, ReadLevel};
 use paxos_machines::{FaultKind, FaultPlan};
-use paxos_checkers::stale_reads;
-use paxos_checkers::counter_history::{self, Action, Call};
 use paxos_tests::short_or_full;
-use paxos_virtual::{Clients, Cluster, Conditions, CounterKind, FaultCounts, FaultInjector, PaddedAdd, PaddedSum, Printed, Setup, Trace, in_virtual_time};
+use paxos_virtual::{
+    Clients, Cluster, Conditions, CounterKind, FaultCounts, FaultInjector, PaddedAdd, PaddedSum,
+    Printed, Setup, Trace, in_virtual_time,
+};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 

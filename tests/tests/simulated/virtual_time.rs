@@ -6,10 +6,10 @@ use std::future::Future;
 use std::process::Command;
 use std::time::Duration;
 
+use paxos_checkers::sum::Sum;
 use paxos_core::{NodeId, Position, ReadLevel, TopicFilter};
 use paxos_net::protocol::Refused;
 use paxos_net::{Client, ClientError, Watched};
-use paxos_checkers::sum::Sum;
 use paxos_tests::processes::Machine;
 use paxos_tests::short_or_full;
 use paxos_virtual::{Cluster, Printed, Trace, in_virtual_time, run};

@@ -48,8 +48,7 @@ pub fn rust_files(folder: &Path) -> Vec<PathBuf> {
 
 /// The Rust files of the crates that users build.
 pub fn product_files() -> Vec<PathBuf> {
-    let folders =
-        ["paxos-core", "paxos-net", "paxos-actors", "apps", "paxos-actors/testkit", "paxos-actors/machines"];
+    let folders = ["paxos-core", "paxos-net", "paxos-actors", "apps"];
     folders.iter().flat_map(|folder| rust_files(&root().join(folder))).collect()
 }
 

@@ -112,7 +112,8 @@ fn the_findings_are_those_of_the_code() {
 
 #[test]
 fn the_checks_are_those_of_doctor() {
-    let mut checks = variants("paxos-actors/app/src/subcommands/doctor/findings.rs", "Check", "\n}");
+    let mut checks =
+        variants("paxos-actors/app/src/subcommands/doctor/findings.rs", "Check", "\n}");
     checks.retain(|name| !CHECKS_OF_FINDINGS.contains(&name.as_str()));
     let documented = documented("Check");
     assert_eq!(documented.keys().cloned().collect::<Vec<_>>(), checks);

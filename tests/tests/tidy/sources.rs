@@ -29,6 +29,7 @@ fn no_two_types_share_a_name() {
         "paxos-core/src",
         "paxos-net/src",
         "paxos-actors/src",
+        "paxos-actors/app",
         "paxos-actors/kv",
         "paxos-actors/sqlite",
         "apps",

@@ -5,14 +5,17 @@ use std::time::Duration;
 
 use paxos_actors::driver::NodeStep;
 use paxos_actors::internal::Clock;
-use paxos_core::internal::{LinkMeasurement, Record, Recovered};
-use paxos_core::{AcceptorMessage, Ballot, Configurations, Envelope, LocalMessage, Membership, Message, NodeId, ProposerMessage, Slot, Time};
-use paxos_machines::Monitor;
 use paxos_checkers::agreement::Agreement;
 use paxos_checkers::leadership::Leadership;
 use paxos_checkers::leases::{Leases, held_duration};
 use paxos_checkers::snapshots::Snapshots;
 use paxos_checkers::{durability, recovery, window};
+use paxos_core::internal::{LinkMeasurement, Record, Recovered};
+use paxos_core::{
+    AcceptorMessage, Ballot, Configurations, Envelope, LocalMessage, Membership, Message, NodeId,
+    ProposerMessage, Slot, Time,
+};
+use paxos_machines::Monitor;
 
 use crate::plan::Setup;
 use crate::service::CounterReplica;

@@ -5,12 +5,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
-use paxos_core::{Random, ReadLevel, Slot};
-use paxos_machines::Trace;
-use paxos_net::{Client, Read};
 use paxos_checkers::counter_history::{Action, Call};
 use paxos_checkers::stale_reads::StaleRead;
 use paxos_checkers::sum::Sum;
+use paxos_core::{Random, ReadLevel, Slot};
+use paxos_machines::Trace;
+use paxos_net::{Client, Read};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 

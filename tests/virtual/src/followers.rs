@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use paxos_checkers::counter_history::{Action, Call};
 use paxos_core::{Position, Slot, TopicFilter};
 use paxos_machines::Trace;
 use paxos_net::{Client, ClientError, Watched, Watcher};
-use paxos_checkers::counter_history::{Action, Call};
 use tokio::task::JoinSet;
 
 /// A group of watching clients.

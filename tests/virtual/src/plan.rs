@@ -6,13 +6,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use paxos_actors::config::NodeSettings;
+use paxos_checkers::draws::{DRIFT_PPM, quorums, separate_random};
+use paxos_checkers::sum::Sum;
 use paxos_core::internal::Quorums;
 use paxos_core::{ElectionOptions, ElectionPolicy, Member, MemberRole, Membership, NodeId, Random};
 use paxos_machines::{ClusterSpec, Conditions, FAULT_KINDS, FaultKind, FaultPlan, node_address};
 use paxos_net::ClientConfig;
 use paxos_net::internal::Codec;
-use paxos_checkers::draws::{DRIFT_PPM, quorums, separate_random};
-use paxos_checkers::sum::Sum;
 
 use crate::geography::Geography;
 use crate::service::{CounterKind, PaddedSum};

@@ -3,10 +3,10 @@
 
 use std::time::Duration;
 
+use paxos_checkers::sum::Sum;
+use paxos_checkers::{counter_history, stale_reads};
 use paxos_core::{NodeId, Random, ReadLevel, Slot};
 use paxos_machines::{CLIENTS_MAX, FaultCounts, FaultInjector, Printed, Trace, in_virtual_time};
-use paxos_checkers::{counter_history, stale_reads};
-use paxos_checkers::sum::Sum;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::byte_budget::ByteBudget;

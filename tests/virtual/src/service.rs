@@ -1,9 +1,9 @@
 //! The services that a cluster can run. Both are counters, so the same checkers apply.
 
 use bytes::Bytes;
+use paxos_checkers::sum::Sum;
 use paxos_core::internal::Replica;
 use paxos_core::{Configurations, Context, Slot, StateMachine, Value};
-use paxos_checkers::sum::Sum;
 use serde::{Deserialize, Serialize};
 
 /// The service of a cluster.

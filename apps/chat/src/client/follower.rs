@@ -11,11 +11,11 @@ use paxos_actors::client::{
 use paxos_actors::service::{Position, Slot};
 use tokio::time::sleep;
 
-use crate::client::history;
 use crate::client::cursor::{Cursor, OutOfOrder, RoomUpdate};
-use crate::machine::{ChatEvent, ChatService, topic_filters};
+use crate::client::history;
 use crate::client::node_ring::NodeRing;
 use crate::machine::room::{RoomPage, Span};
+use crate::machine::{ChatEvent, ChatService, topic_filters};
 
 /// After this time without an event, the follower reads from the node to check that it still works.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);

@@ -16,9 +16,9 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use chat::client::say;
 use chat::client::cursor::RoomUpdate;
 use chat::client::follower::{Follower, FollowerEvent, Start};
+use chat::client::say;
 use chat::machine::message::{ChatMessage, Line};
 
 /// Running clients that write to a room, each with its own certificate. Dropping this value aborts

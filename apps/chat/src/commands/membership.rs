@@ -1,8 +1,8 @@
 //! `invite`, `remove` and `who`: the members of a private room.
 
 use chat::client::members;
-use chat::machine::{PRIVATE_ROOMS_MAX, ROOMS_PER_CREATOR_MAX};
 use chat::machine::members::{MEMBERS_MAX, check_invited, parse_member};
+use chat::machine::{PRIVATE_ROOMS_MAX, ROOMS_PER_CREATOR_MAX};
 use chat::{ChatCommand, ChatError, ChatService};
 use clap::Args;
 use paxos_actors::client::{Read, ReadLevel};

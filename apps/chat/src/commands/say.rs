@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use chat::MessageIds;
 use chat::client::say;
-use chat::machine::{LINES_MAX, check_text};
 use chat::machine::message::{Line, TEXT_MAX};
+use chat::machine::{LINES_MAX, check_text};
 use clap::Args;
 use paxos_actors::Client;
 use paxos_actors::client::ClientError;

@@ -1,8 +1,8 @@
 //! `tail`: prints the newest messages of a room and, with `-f`, new ones as they arrive.
 
-use chat::client::history;
 use chat::client::cursor::RoomUpdate;
 use chat::client::follower::{Follower, FollowerEvent, Start};
+use chat::client::history;
 use chat::machine::room::Span;
 use clap::Args;
 use paxos_actors::Client;

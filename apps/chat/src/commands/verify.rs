@@ -1,7 +1,7 @@
 //! `verify`: checks that nodes store the same messages.
 
-use chat::client::{digest, history};
 use chat::client::comparison::{Comparison, Difference};
+use chat::client::{digest, history};
 use chat::machine::message::ChatMessage;
 use chat::machine::room::{Digest, PAGE_MESSAGES_MAX, Span};
 use clap::Args;

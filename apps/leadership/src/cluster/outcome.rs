@@ -3,9 +3,9 @@
 use std::ops::Range;
 use std::time::Duration;
 
+use paxos_checkers::counter_history::{Action, Call};
 use paxos_core::NodeId;
 use paxos_net::ClientConfig;
-use paxos_checkers::counter_history::{Action, Call};
 
 use super::observer::Observations;
 

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use clap::Args;
 use paxos_actors::config::TimerMode;
+use paxos_checkers::counter_history::{self, Call};
 use paxos_core::{ElectionOptions, Membership, NodeId, Random};
 use paxos_net::ClientConfig;
-use paxos_checkers::counter_history::{self, Call};
 use paxos_virtual::{Clients, Cluster, Printed, Setup, Trace, in_virtual_time};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 

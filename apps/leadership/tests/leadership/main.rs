@@ -1,5 +1,5 @@
-//! Tests of the command line of `leadership`. `tests/system/soak/comparison` checks more results with a
-//! release build.
+//! Tests of the command line of `leadership`. `tests/system/soak/comparison` checks more results
+//! with a release build.
 #![allow(clippy::unwrap_used, reason = "a test may fail anywhere")]
 
 mod planted;

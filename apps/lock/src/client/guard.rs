@@ -14,8 +14,8 @@ use tokio::time::sleep;
 
 use crate::client::schedule::{RenewalSchedule, RenewalStep};
 use crate::client::{AcquireError, LockClient, OpenSession};
-use crate::machine::ids::{LockSession, Token};
 use crate::machine::LockCommand;
+use crate::machine::ids::{LockSession, Token};
 
 /// Longest sleep between two looks at the clock. Timers of the runtime stand still while the
 /// machine is suspended.

@@ -37,9 +37,9 @@ use crate::machine::error::LockServiceError;
 use crate::machine::event::session_topic;
 use crate::machine::ids::{LockSession, Token};
 use crate::machine::locks::{IfHeld, LockMode, LockState};
-use crate::machine::{Answer, Done, LockCommand, LockServiceV2, LockView, Query, WaiterView};
 use crate::machine::session_times::SessionTimes;
 use crate::machine::starts::{Period, StartRequest};
+use crate::machine::{Answer, Done, LockCommand, LockServiceV2, LockView, Query, WaiterView};
 
 pub use self::guard::{Guard, Loss};
 pub use self::waiter::{Grant, LockWaiter};

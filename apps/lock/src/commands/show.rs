@@ -6,8 +6,8 @@ use paxos_app::exit::Exit;
 use paxos_app::options::{Common, ReadOption};
 use paxos_app::output::Output;
 
-use lock::machine::{HolderView, LockView};
 use lock::machine::starts::{LastStart, StartState};
+use lock::machine::{HolderView, LockView};
 use lock::{LockMode, Token};
 
 use crate::commands::shared::{RESTORE_WAIT, others, parse_name, rfc3339, seconds, with_locks};

@@ -12,8 +12,8 @@ use paxos_app::output::Output;
 use serde::Serialize;
 use tokio::time::sleep;
 
-use lock::machine::event::{LockEvent, lock_topic};
 use lock::machine::LockView;
+use lock::machine::event::{LockEvent, lock_topic};
 use lock::{LockClient, LockMode, LockSession, Token};
 
 use crate::commands::shared::{others, parse_name};

@@ -1,4 +1,5 @@
-//! Commands at which replicas fail. `tests/search/model/src/drops` explores all orders of their steps.
+//! Commands at which replicas fail. `tests/search/model/src/drops` explores all orders of their
+//! steps.
 
 mod gate;
 mod history;

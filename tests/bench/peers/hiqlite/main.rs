@@ -1,5 +1,5 @@
-//! Measures single inserts into three processes of hiqlite, for `tests/bench/peers/stores`. All clients
-//! share one connection to the leader. Prints its figures as JSON.
+//! Measures single inserts into three processes of hiqlite, for `tests/bench/peers/stores`. All
+//! clients share one connection to the leader. Prints its figures as JSON.
 
 #[path = "../src/load.rs"]
 #[allow(dead_code, reason = "the other benchmarks use the rest")]

@@ -111,7 +111,8 @@ impl Cluster {
     }
 }
 
-/// Fills a cluster, and then runs the work of `tests/bench/peers/stores`. Returns the figures by name.
+/// Fills a cluster, and then runs the work of `tests/bench/peers/stores`. Returns the figures by
+/// name.
 pub async fn store(
     keys: u64,
     fill_bytes: usize,

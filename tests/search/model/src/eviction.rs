@@ -5,9 +5,9 @@
 
 use std::collections::BTreeSet;
 
+use paxos_checkers::role_state::edit;
 use paxos_core::internal::Record;
 use paxos_core::{Effect, NodeId, RoleKind, Slot};
-use paxos_checkers::role_state::edit;
 use serde_json::json;
 
 use super::bug::Bug;

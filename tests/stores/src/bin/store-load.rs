@@ -1,5 +1,5 @@
-//! Clients of a cluster of `disk_kv`, `sql` or the README's service, for `tests/bench/peers/stores` and
-//! `tests/bench/state/large-state`. Prints their figures as JSON.
+//! Clients of a cluster of `disk_kv`, `sql` or the README's service, for `tests/bench/peers/stores`
+//! and `tests/bench/state/large-state`. Prints their figures as JSON.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;

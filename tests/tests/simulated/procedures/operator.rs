@@ -5,12 +5,14 @@ use std::time::Duration;
 
 use paxos_actors::driver::NodeStep;
 use paxos_actors::internal::MemoryDisk;
+use paxos_checkers::sum::Sum;
 use paxos_core::internal::{Life, Quorums};
 use paxos_core::{Ballot, Member, MemberRole, Membership, NodeId, Slot, Time, Value};
-use paxos_machines::{ClusterSpec, LinkProfile, Monitor, Printed, Trace, VirtualCluster, node_address};
+use paxos_machines::{
+    ClusterSpec, LinkProfile, Monitor, Printed, Trace, VirtualCluster, node_address,
+};
 use paxos_net::protocol::Refused;
 use paxos_net::{Client, ClientConfig, ClientError};
-use paxos_checkers::sum::Sum;
 use tokio::time::{Instant, timeout};
 
 use super::{MS, SECOND};

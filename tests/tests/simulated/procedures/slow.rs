@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use paxos_checkers::sum::Sum;
 use paxos_core::MemberRole::Voter;
 use paxos_machines::{ClusterSpec, in_virtual_time};
-use paxos_checkers::sum::Sum;
 
 use super::operator::{Operator, spec};
 use super::{MS, SECOND};

@@ -1,9 +1,9 @@
 //! Scenario NET13 with the production actors over QUIC in virtual time: messages between a client
 //! and the leader are lost in one or both directions.
 
+use paxos_checkers::sum::Sum;
 use paxos_core::{NodeId, ReadLevel};
 use paxos_net::Client;
-use paxos_checkers::sum::Sum;
 
 use crate::virtual_time::three_nodes;
 

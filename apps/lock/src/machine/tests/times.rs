@@ -1,5 +1,7 @@
 //! The times in answers, and periods while replicated time differs from the stamps of batches.
 
+use paxos_testkit::Local;
+
 use super::*;
 use crate::LockCommand;
 use crate::machine::starts::{Period, StartRequest};
@@ -109,4 +111,28 @@ fn neither_a_restore_nor_a_late_batch_changes_a_period() {
     assert!(!scenario.starts_at(9 * PERIOD), "under one leader, only the log counts");
     scenario.advance(1);
     assert!(scenario.starts_at(Duration::ZERO));
+}
+
+#[test]
+fn a_new_ttl_applies_to_later_renewals_and_takes_no_time_back() {
+    let seconds = Duration::from_secs;
+    let mut service = Local::<LockServiceV2>::new();
+    let times = SessionTimes { ttl: seconds(20), grace: Duration::ZERO };
+    let opened = service.execute(LockCommand::Open { times, client: ClientInfo::default() });
+    let Ok(Done::Opened(session)) = opened else { panic!("{opened:?}") };
+    let amend = |ttl| LockCommand::Amend { session, ttl: Some(seconds(ttl)), command: None };
+    let expires =
+        |service: &Local<LockServiceV2>| service.state().sessions.get(session).unwrap().expires;
+    let first = expires(&service);
+
+    assert_eq!(service.execute(amend(0)), Err(LockServiceError::BadTimes));
+    let foreign = service.execute_as("client/eve", amend(120));
+    assert_eq!(foreign, Err(LockServiceError::NotYours { session }));
+    assert_eq!(expires(&service), first);
+
+    assert_eq!(service.execute(amend(120)), Ok(Done::Renewed));
+    let extended = expires(&service);
+    assert_eq!(extended.since(first).as_secs(), 105);
+    assert_eq!(service.execute(amend(1)), Ok(Done::Renewed));
+    assert_eq!(expires(&service), extended);
 }

@@ -1,9 +1,9 @@
 //! Bugs in nodes that evict votes and values from memory.
 
 use paxos_actors::internal::{DiskError, EvictedLog};
+use paxos_checkers::role_state::edit;
 use paxos_core::internal::{LoggedSlots, Promise, Replica, SnapshotSchedule, VoteFetch};
 use paxos_core::{Envelope, Message, ProposerMessage, Role, Slot, Value};
-use paxos_checkers::role_state::edit;
 use serde_json::json;
 
 use super::Detection::Seeds;

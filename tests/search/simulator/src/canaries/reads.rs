@@ -2,12 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use paxos_checkers::role_state::JsonState;
 use paxos_core::internal::{Origin, Reconfigure};
 use paxos_core::{
     AcceptorMessage, Ballot, Configurations, Effect, Envelope, Input, LocalMessage, MemberRole,
     Message, NodeId, Proposer, ProposerMessage, ProposerOptions, ReadLevel, Role, Slot,
 };
-use paxos_checkers::role_state::JsonState;
 use serde_json::json;
 
 use super::Detection::{Scenario, Seeds};

@@ -1,5 +1,6 @@
 //! Functions that plant a bug in one part of every node.
 
+pub(super) use paxos_checkers::role_state::edit;
 use paxos_core::internal::{
     Applied, Readings, Replica, Undecodable, Upkeep, UpkeepEffect, UpkeepInput,
 };
@@ -7,7 +8,6 @@ use paxos_core::{
     Acceptor, Effect, Input, Learner, LocalMessage, Membership, Message, NodeId, Proposer, Role,
     RoleKind, Slot, Time, Value,
 };
-pub(super) use paxos_checkers::role_state::edit;
 
 use crate::simulation::{AnyRole, Comparison, PlantedBug, Services};
 

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use paxos_checkers::draws::DRIFT_PPM;
+use paxos_checkers::role_state::JsonState;
 use paxos_core::{
     Configurations, Effect, Envelope, Input, LearnerMessage, LocalMessage, Message, NodeId,
     ProposerMessage, Role, RoleKind, Slot, Time,
 };
-use paxos_checkers::role_state::JsonState;
 use serde_json::json;
 
 use super::Detection::Seeds;

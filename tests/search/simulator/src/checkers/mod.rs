@@ -25,7 +25,10 @@ mod timing;
 pub mod tokens;
 pub mod watches;
 
-pub use paxos_checkers::{agreement, counter_history, durability, leadership, leases, memberships, promises, recovery, snapshots, stale_reads, window};
+pub use paxos_checkers::{
+    agreement, counter_history, durability, leadership, leases, memberships, promises, recovery,
+    snapshots, stale_reads, window,
+};
 
 /// The names with which the error messages of the checkers begin.
 pub const CHECKERS: [&str; 31] = [

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use chat::machine::{RoomSummary, topic};
 use chat::machine::message::CHAIN_BEGINS;
+use chat::machine::{RoomSummary, topic};
 use chat::{ChatCommand, ChatEvent, ChatMessage, Line, MessageIds};
 use paxos_core::Event;
 

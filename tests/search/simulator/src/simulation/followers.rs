@@ -6,8 +6,8 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use chat::client::cursor::{Cursor, RoomUpdate};
-use chat::machine::topic;
 use chat::machine::message::CHAIN_BEGINS;
+use chat::machine::topic;
 use paxos_core::internal::Page;
 use paxos_core::{NodeId, Position, TopicFilter};
 

@@ -7,9 +7,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use paxos_actors::internal::QueueLimits;
-use paxos_core::internal::{AcceptorOptions, LearnerOptions, Quorums, SnapshotSyncOptions};
-use paxos_core::{ElectionOptions, ElectionPolicy, FrameworkVersion, Member, MemberRole, Membership, NodeId, ProposerOptions, Random, SessionLimits, StateMachine};
 use paxos_checkers::draws::{DRIFT_PPM, quorums, separate_random};
+use paxos_core::internal::{AcceptorOptions, LearnerOptions, SnapshotSyncOptions};
+use paxos_core::{
+    ElectionOptions, ElectionPolicy, FrameworkVersion, Member, MemberRole, Membership, NodeId,
+    ProposerOptions, Random, SessionLimits, StateMachine,
+};
 pub use paxos_machines::{FAULT_KINDS, FaultKind};
 
 use super::adaptation::Adaptation;

@@ -8,13 +8,15 @@ use chat::{ChatEvent, ChatMessage, ChatService, RoomPage, Span};
 use counter::CounterService;
 use lock::machine::LockView;
 use lock::{LockServiceV2, LockSession};
+use paxos_checkers::role_state::JsonState;
 use paxos_checkers::sum::Sum;
 use paxos_core::{Context, Event, RestoreError, StateMachine, Time};
-use paxos_checkers::role_state::JsonState;
 use serde::{Deserialize, Serialize};
 
 use super::chat_requests::{ChatRequest, REJECTED, encode_ids, room_name};
-use super::counter_requests::{COUNTER_NAMES, COUNTER_REQUESTS, CounterReply, CounterRequest, UNIT, encode_counters};
+use super::counter_requests::{
+    COUNTER_NAMES, COUNTER_REQUESTS, CounterReply, CounterRequest, UNIT, encode_counters,
+};
 use super::lock_requests::{LockReply, LockRequest, date_for_locks, lock_name};
 
 /// The service that the clients of a run use.

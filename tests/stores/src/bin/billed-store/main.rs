@@ -1,5 +1,5 @@
-//! The service of the README with its allocator, for `tests/bench/peers/bill`. `billed-store rounds` is
-//! the client of this service and of `disk_kv`.
+//! The service of the README with its allocator, for `tests/bench/peers/bill`. `billed-store
+//! rounds` is the client of this service and of `disk_kv`.
 
 mod rounds;
 

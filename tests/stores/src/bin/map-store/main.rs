@@ -1,5 +1,5 @@
-//! The service of the README with the allocator of the system, for `tests/bench/state/state-memory`.
-//! `map-store measure` runs its clients.
+//! The service of the README with the allocator of the system, for
+//! `tests/bench/state/state-memory`. `map-store measure` runs its clients.
 
 mod measure;
 
