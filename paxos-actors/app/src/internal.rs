@@ -2,9 +2,10 @@
 
 pub use crate::cli::app::{poll, run_with};
 pub use crate::cli::escape::escape_text;
-pub use crate::cli::options::{one_of, read_level, with_client};
+pub use crate::cli::options::with_client;
 pub use crate::cli::output::{grouped, json, write_line};
 pub use crate::cli::policy::PolicyOptions;
+pub use crate::cli::read_option::{one_of, read_level};
 pub use crate::cli::signals::{stdin_closed, unless_stopped};
 pub use crate::cli::stderr::write;
 pub use crate::local_cluster::action::{ActionKind, BrokenNodes, DemoAction};

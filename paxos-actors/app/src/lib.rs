@@ -56,7 +56,8 @@ pub mod exit {
 
 /// The options with which a subcommand reaches a cluster.
 pub mod options {
-    pub use crate::cli::options::{Common, ReadOption, parse_seconds};
+    pub use crate::cli::options::{Common, parse_seconds};
+    pub use crate::cli::read_option::ReadOption;
 }
 
 /// Results on stdout, as text or JSON.

@@ -1,18 +1,14 @@
-//! Options that select a cluster, a client certificate and a read guarantee.
+//! Options that select a cluster and a client certificate.
 
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 use std::time::{Duration, SystemTime};
 
-use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
-use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args, Command, FromArgMatches};
-use paxos_actors::config::{ClusterFile, StartError};
-use paxos_actors::internal::DATA;
-use paxos_actors::{NodeBuilder, NodeConfig};
+use paxos_actors::config::ClusterFile;
 use paxos_core::internal::parse_duration;
-use paxos_core::{NodeId, ReadLevel, Slot, StateMachine};
+use paxos_core::{NodeId, StateMachine};
 use paxos_net::internal::ClusterSearch;
 use paxos_net::protocol::Refused;
 use paxos_net::{Client, ClientConfig, ClientError, ClientOf, Credentials, VariableError};
@@ -102,138 +98,6 @@ fn is_of_package(file: &Path) -> bool {
     let Some(folder) = file.parent().filter(|_| file.ends_with(CLUSTER_FILE)) else { return false };
     folder.parent() == Some(Path::new("/etc"))
         && folder.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b"paxos"))
-}
-
-/// The options of every command that reads the folder of a node on this machine.
-#[derive(Debug)]
-pub struct NodeOptions {
-    /// The number of the node, as in the cluster file.
-    pub node: u64,
-    files: NodeFiles,
-}
-
-/// [`NodeOptions`] as they are typed.
-#[derive(Args)]
-struct NodeArguments {
-    /// The number of the node, as in the cluster file [env: PAXOS_NODE] [default with PAXOS_PEERS:
-    /// the node in PAXOS_DIR]
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
-    node: Option<u64>,
-
-    #[command(flatten)]
-    files: NodeFiles,
-}
-
-impl FromArgMatches for NodeOptions {
-    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
-        let NodeArguments { node, files } = NodeArguments::from_arg_matches(matches)?;
-        let invalid = |error| clap::Error::raw(ErrorKind::InvalidValue, format!("{error}\n"));
-        let named = if node.is_some() { node } else { variables::node().map_err(invalid)? };
-        let node = named.or_else(peers::own_node).ok_or_else(|| {
-            let text = "name the node with --node <N>, or with PAXOS_NODE\n";
-            clap::Error::raw(ErrorKind::MissingRequiredArgument, text)
-        })?;
-        Ok(NodeOptions { node, files })
-    }
-
-    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
-        *self = Self::from_arg_matches(matches)?;
-        Ok(())
-    }
-}
-
-impl Args for NodeOptions {
-    fn augment_args(command: Command) -> Command {
-        NodeArguments::augment_args(command)
-    }
-
-    fn augment_args_for_update(command: Command) -> Command {
-        NodeArguments::augment_args_for_update(command)
-    }
-}
-
-/// Where a node has its files.
-#[derive(Args, Clone, Debug)]
-pub(crate) struct NodeFiles {
-    #[command(flatten)]
-    at: ClusterOption,
-
-    /// The node's folder [env: PAXOS_NODE_FOLDER] [default: node-N/ beside the cluster file]
-    #[arg(long, value_name = "DIR")]
-    identity: Option<PathBuf>,
-
-    /// The node's data directory; move it there first [env: PAXOS_DATA_DIR] [default: data/ in
-    /// PAXOS_DIR, else in the node's folder]
-    #[arg(long, value_name = "DIR")]
-    data_dir: Option<PathBuf>,
-}
-
-impl NodeFiles {
-    /// The options of the node with this number in the cluster file, even with `PAXOS_PEERS`.
-    pub(crate) fn of_node(&self, node: u64) -> NodeOptions {
-        let at = ClusterOption { cluster: Some(self.cluster_path()) };
-        NodeOptions { node, files: NodeFiles { at, ..self.clone() } }
-    }
-
-    /// Gives a node the data directory of these options, if they name one.
-    pub(crate) fn with_data_dir<S: StateMachine>(&self, node: NodeBuilder<S>) -> NodeBuilder<S> {
-        self.data_dir().into_iter().fold(node, NodeBuilder::data_dir)
-    }
-
-    /// The data directory that the option or a variable names.
-    pub(crate) fn data_dir(&self) -> Option<PathBuf> {
-        self.data_dir.clone().or_else(variables::data_dir)
-    }
-
-    /// The folder that the option or its variable names.
-    fn folder(&self) -> Option<PathBuf> {
-        self.identity.clone().or_else(|| variables::path("PAXOS_NODE_FOLDER"))
-    }
-
-    /// The path of the cluster file.
-    pub(crate) fn cluster_path(&self) -> PathBuf {
-        self.at.path()
-    }
-
-    pub(crate) fn uses_peers(&self) -> bool {
-        self.at.uses_peers()
-    }
-}
-
-impl NodeOptions {
-    /// Reads the configuration of the node from the cluster file.
-    ///
-    /// # Errors
-    /// If the cluster file is missing or invalid, or does not contain the node.
-    pub fn config(&self) -> Result<NodeConfig, StartError> {
-        let folder = self.files.folder().or_else(|| self.folder_of_peer());
-        NodeConfig::load(&self.cluster_path(), NodeId(self.node), folder)
-    }
-
-    /// The data directory of the node with this configuration.
-    pub fn data_dir(&self, config: &NodeConfig) -> PathBuf {
-        self.files.data_dir().unwrap_or_else(|| config.folder.join(DATA))
-    }
-
-    /// The path of the cluster file.
-    pub(crate) fn cluster_path(&self) -> PathBuf {
-        let generated = self.folder_of_peer().map(|folder| folder.join(CLUSTER_FILE));
-        generated.unwrap_or_else(|| self.files.cluster_path())
-    }
-
-    /// The folder in which a node with a list of peers has generated its files.
-    fn folder_of_peer(&self) -> Option<PathBuf> {
-        peers::own_folder().filter(|_| self.files.uses_peers())
-    }
-
-    /// These options as a part of a command line.
-    pub(crate) fn words(&self) -> String {
-        let files = &self.files;
-        let mut words = format!("--cluster {} --node {}", files.at.path().display(), self.node);
-        words.extend(files.folder().map(|path| format!(" --identity {}", path.display())));
-        words.extend(files.data_dir().map(|path| format!(" --data-dir {}", path.display())));
-        words
-    }
 }
 
 /// The options of every command that connects to a cluster.
@@ -488,79 +352,11 @@ fn address_of(via: &str, config: &ClientConfig) -> Result<String, Fault> {
     })
 }
 
-/// The guarantee that a read asks for.
-#[derive(Args, Clone, Copy, Debug, Default)]
-#[command(next_help_heading = "Reading")]
-pub struct ReadOption {
-    /// The guarantee of the read
-    #[arg(long = "read", value_name = "LEVEL", value_parser = read_level())]
-    #[arg(default_value = "linearizable")]
-    level: ReadLevel,
-
-    /// With --read stale: the answer must include this slot, which an earlier answer reported
-    #[arg(long, value_name = "SLOT", default_value_t = 0, hide_default_value = true)]
-    at_least: u64,
-}
-
-/// A parser that accepts the names of these values: value, name, and text for `--help` or "".
-pub fn one_of<T: Copy + Send + Sync + 'static>(
-    values: Vec<(T, &'static str, &'static str)>,
-) -> impl TypedValueParser<Value = T> {
-    let possible = values.iter().map(|(_, name, help)| {
-        if help.is_empty() {
-            PossibleValue::new(*name)
-        } else {
-            PossibleValue::new(*name).help(*help)
-        }
-    });
-    PossibleValuesParser::new(possible.collect::<Vec<_>>()).map(move |chosen| {
-        let named = values.iter().find(|(_, name, _)| *name == chosen);
-        named.expect("clap accepts only these names").0
-    })
-}
-
-/// Parses a read level.
-pub fn read_level() -> impl TypedValueParser<Value = ReadLevel> {
-    let help = |level| match level {
-        ReadLevel::Linearizable => {
-            "Returns every command acknowledged before the read; a quorum confirms the leader"
-        }
-        ReadLevel::Lease => {
-            "The same without a quorum round, while the leader holds a lease; not safe if clocks \
-             drift by more than 5 %, or if virtual machines are paused together with their clock"
-        }
-        ReadLevel::Stale => {
-            "Any replica answers immediately, even without a leader; may be old and reports its age"
-        }
-    };
-    one_of(ReadLevel::ALL.map(|level| (level, level.name(), help(level))).into())
-}
-
-impl ReadOption {
-    /// The level to request from a client, which then returns no state older than `--at-least`.
-    ///
-    /// # Errors
-    /// If `--at-least` is given without `--read stale`.
-    pub fn apply_to(self, client: &Client) -> Result<ReadLevel, Fault> {
-        if self.at_least > 0 && self.level != ReadLevel::Stale {
-            return Err(Fault::usage("--at-least requires --read stale"));
-        }
-        client.read_from(self.first_unneeded());
-        Ok(self.level)
-    }
-
-    /// The first slot that `--at-least` does not ask for.
-    pub fn first_unneeded(self) -> Slot {
-        Slot(self.at_least).next()
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::cli::exit::Exit;
     use clap::Parser;
-    use paxos_net::ReadSource;
 
     #[derive(Parser)]
     struct Line {
@@ -612,35 +408,6 @@ mod tests {
         for text in ["", "-1", "soon"] {
             assert!(parse_seconds(text).is_err(), "{text}");
         }
-    }
-
-    #[derive(Parser)]
-    struct ReadLine {
-        #[command(flatten)]
-        read: ReadOption,
-    }
-
-    #[test]
-    fn reads_are_linearizable_by_default() {
-        let read = |line: &[&str]| {
-            let line = ["x"].iter().chain(line);
-            ReadLine::try_parse_from(line).map(|line| (line.read.level, line.read.at_least))
-        };
-        assert_eq!(read(&[]).unwrap(), (ReadLevel::Linearizable, 0));
-        assert_eq!(read(&["--read", "lease"]).unwrap(), (ReadLevel::Lease, 0));
-        let stale = ["--read", "stale", "--at-least", "7"];
-        assert_eq!(read(&stale).unwrap(), (ReadLevel::Stale, 7));
-        assert!(read(&["--read", "fresh"]).is_err());
-    }
-
-    #[test]
-    fn the_source_of_a_read_has_the_documented_fields() {
-        let json = |level, behind_ms| {
-            crate::cli::output::json(&ReadSource { level, next: Slot(10), behind_ms }).unwrap()
-        };
-        assert_eq!(json(ReadLevel::Lease, None), r#"{"v":1,"read":"lease","slot":9}"#);
-        let stale = json(ReadLevel::Stale, Some(30));
-        assert_eq!(stale, r#"{"v":1,"read":"stale","slot":9,"behind_ms":30}"#);
     }
 
     #[test]

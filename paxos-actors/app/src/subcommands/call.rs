@@ -14,8 +14,9 @@ use serde::{Serialize, forward_to_deserialize_any};
 
 use crate::cli::escape::escape_json;
 use crate::cli::exit::{Exit, Fault};
-use crate::cli::options::{Common, ReadOption};
+use crate::cli::options::Common;
 use crate::cli::output::Output;
+use crate::cli::read_option::ReadOption;
 
 /// The arguments of `command`.
 #[derive(Args, Debug)]

@@ -11,7 +11,7 @@ use paxos_core::{Slot, StateMachine, Value};
 use serde::Serialize;
 
 use crate::cli::exit::Exit;
-use crate::cli::options::NodeOptions;
+use crate::cli::node_options::NodeOptions;
 use crate::cli::output::Output;
 
 const VERIFY_EXAMPLES: &str = "\

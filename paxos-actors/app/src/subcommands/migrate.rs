@@ -9,7 +9,7 @@ use paxos_actors::node::Migration;
 use paxos_core::{NodeId, StateMachine};
 
 use crate::cli::exit::{Exit, Fault};
-use crate::cli::options::NodeOptions;
+use crate::cli::node_options::NodeOptions;
 use crate::cli::output::Output;
 
 /// The arguments of `migrate`.

@@ -14,7 +14,8 @@ use paxos_core::{NodeId, RestoreError, StateMachine};
 use serde::Serialize;
 
 use crate::cli::exit::{Exit, Fault};
-use crate::cli::options::{Common, NodeOptions};
+use crate::cli::node_options::NodeOptions;
+use crate::cli::options::Common;
 use crate::cli::output::Output;
 
 const NOW_EXAMPLES: &str = "\

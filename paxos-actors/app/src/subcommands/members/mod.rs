@@ -16,8 +16,9 @@ use paxos_net::internal::shortfall_of_running;
 use serde::Serialize;
 
 use crate::cli::exit::{Exit, Fault};
-use crate::cli::options::{Common, one_of};
+use crate::cli::options::Common;
 use crate::cli::output::Output;
+use crate::cli::read_option::one_of;
 use crate::subcommands::quorums::{node_list, tolerance};
 
 const LIST_EXAMPLES: &str = "\

@@ -21,7 +21,8 @@ use tokio::sync::SetOnce;
 use tracing::{info, warn};
 
 use crate::cli::exit::{Exit, Fault};
-use crate::cli::options::{NodeFiles, NodeOptions, parse_seconds};
+use crate::cli::node_options::{NodeFiles, NodeOptions};
+use crate::cli::options::parse_seconds;
 use crate::cli::output::announce;
 use crate::cli::signals::{Signals, stdin_closed, survive_hangup};
 use crate::cli::variables;
