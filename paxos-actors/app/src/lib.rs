@@ -2,7 +2,7 @@
 //! local cluster for development; [`Program`] adds options and subcommands.
 //!
 //! ```no_run
-//! # use paxos_actors::{Context, StateMachine};
+//! # use paxos_app::{Context, StateMachine};
 //! # #[derive(Default, serde::Serialize, serde::Deserialize)]
 //! # struct MyService;
 //! # impl StateMachine for MyService {
@@ -18,8 +18,8 @@
 //! }
 //! ```
 //!
-//! `MyService` is your [`StateMachine`](paxos_core::StateMachine). `cargo run -- dev` then starts
-//! three nodes, and `cargo run -- --help` lists the other commands.
+//! `MyService` is your [`StateMachine`]. `cargo run -- dev` then starts three nodes, and
+//! `cargo run -- --help` lists the other commands.
 //!
 //! | to | use |
 //! |---|---|
@@ -44,6 +44,9 @@ pub mod internal;
 mod local_cluster;
 mod program;
 mod subcommands;
+
+#[doc(no_inline)]
+pub use paxos_actors::{Context, Encoding, StateMachine};
 
 pub use crate::cli::app::block_on;
 pub use crate::program::{Program, main, program};
