@@ -61,6 +61,14 @@ def require(condition, description):
         raise Failed(description)
 
 
+def require_goal(condition: bool, description: str) -> None:
+    """For a measured figure. The inputs of tests/bench/short-runs are too small to reach a goal."""
+    if not condition and os.environ.get("SHORT_RUN"):
+        info(f"missed in a short run: {description}")
+    else:
+        require(condition, description)
+
+
 def require_command(command, package):
     """Installs a missing system command if possible. Skips the test otherwise."""
     if shutil.which(command):
