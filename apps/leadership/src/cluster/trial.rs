@@ -141,7 +141,7 @@ impl Trial<'_> {
         let Trial { policy, network, settings, .. } = self;
         let mut setup = Setup {
             election: policy.options(),
-            settings: policy.settings(),
+            settings: policy.simulated_settings(),
             lease: Duration::from_millis(settings.lease_ms),
             patience: Duration::from_millis(settings.patience_ms),
             ..Setup::of_voters(network.nodes, SYNC_TIME_MAX)?

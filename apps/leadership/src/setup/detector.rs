@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use paxos_core::internal::{Chen, Fixed, Phi, normal};
-use paxos_core::{Detector, Election, PhiOptions};
+use paxos_core::{Detector, DetectorChoice, Election, PhiOptions};
 
 use crate::statistics::millis;
 
@@ -217,7 +217,7 @@ where
     }
 
     fn within(&self, election: Election, value: f64, interval: Duration) -> Election {
-        election.with_detector(self(value, interval))
+        election.with_detector_choice(DetectorChoice::Own).with_detector(self(value, interval))
     }
 }
 

@@ -69,6 +69,14 @@ impl Policy {
         settings
     }
 
+    /// A simulated node gets the detector of a user from `Tuned::add_to`, and not from its builder.
+    /// So it would refuse a setting that asks for that detector.
+    pub fn simulated_settings(&self) -> NodeSettings {
+        let mut settings = self.settings();
+        settings.detector.take_if(|detector| *detector == DetectorChoice::Own);
+        settings
+    }
+
     /// The lines with which real nodes run this policy.
     pub fn configuration(&self) -> String {
         let ElectionOptions { policy, heartbeat_interval, suspect_after, phi, .. } = self.options();

@@ -53,13 +53,17 @@ impl Detector for Planted {
     }
 }
 
-/// The page of a small report.
-fn report(fault: Fault, network: &str) -> String {
-    let folder = tempfile::tempdir().unwrap();
+fn laboratory(fault: Fault) -> Laboratory {
     let short_by = Duration::from_micros(u64::from(fault == Fault::Hasty));
     let build =
         move |limit: f64, _| Planted(Fixed::new(Duration::from_secs_f64(limit) - short_by), fault);
-    let laboratory = Laboratory::new().detector("planted", "<limit>", 0.1..=1.0, build);
+    Laboratory::new().detector("planted", "<limit>", 0.1..=1.0, build)
+}
+
+/// The page of a small report.
+fn report(fault: Fault, network: &str) -> String {
+    let folder = tempfile::tempdir().unwrap();
+    let laboratory = laboratory(fault);
     let line = "lab report --detectors planted --scenarios leader-crash --seeds 2 \
                 --hours 0.2 --out";
     assert_eq!(
@@ -67,6 +71,12 @@ fn report(fault: Fault, network: &str) -> String {
         ExitCode::SUCCESS
     );
     fs::read_to_string(folder.path().join("report.html")).unwrap()
+}
+
+#[test]
+fn simulated_nodes_start_with_the_detector_of_a_user() {
+    let line = "lab run leader-crash planted 0 --parameter=0.25";
+    assert_eq!(laboratory(Fault::Hasty).run(line.split(' ')), ExitCode::SUCCESS);
 }
 
 #[test]
