@@ -169,9 +169,8 @@ impl Client {
                     retries.on_due(moment())
                 }
                 Next::AskLifetime => {
-                    let asked = timeout_at(self.extended(deadline), Box::pin(self.key_lifetime()));
-                    let lifetime = asked.await.ok().flatten();
-                    retries.on_lifetime(Instant::now(), lifetime, self.extended(deadline))
+                    let lifetime = within_moving(limit, Box::pin(self.key_lifetime())).await;
+                    retries.on_lifetime(moment(), lifetime.flatten())
                 }
                 Next::Inquire => {
                     let result = self.inquire(&mut attempts.losses, &limit).await;

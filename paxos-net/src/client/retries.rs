@@ -152,20 +152,15 @@ impl<'a> Retries<'a> {
         self.send_within(*KeyLimits::LIFETIMES.start(), moment.now).unwrap_or(Next::AskLifetime)
     }
 
-    /// The cluster has named the lifetime of its keys, or has not done so by `asked_until`.
-    pub(super) fn on_lifetime(
-        &mut self,
-        now: Instant,
-        lifetime: Option<Duration>,
-        asked_until: Instant,
-    ) -> Next {
+    /// The cluster has named the lifetime of its keys, or has not done so within the limit.
+    pub(super) fn on_lifetime(&mut self, moment: CallMoment, lifetime: Option<Duration>) -> Next {
         if let Some(lifetime) = lifetime
-            && let Some(send) = self.send_within(lifetime, now)
+            && let Some(send) = self.send_within(lifetime, moment.now)
         {
             return send;
         }
         // If the time of the call is over, the key is not the reason why the call ends.
-        if now < asked_until {
+        if moment.now < moment.limit {
             self.doubt = Some(KEY_TOO_OLD.to_owned());
         }
         self.give_up()

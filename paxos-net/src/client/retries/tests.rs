@@ -89,9 +89,7 @@ impl Search {
                 self.check_end(closed, world);
                 retries.on_due(world.moment)
             }
-            Next::AskLifetime => {
-                retries.on_lifetime(world.moment.now, self.lifetime, world.moment.limit)
-            }
+            Next::AskLifetime => retries.on_lifetime(world.moment, self.lifetime),
             Next::Inquire => {
                 let suspected = ClientError::Suspected { nodes: [NodeId(1), NodeId(2)] };
                 self.check_end(retries.clone().on_inquiry(world.moment, Err(suspected)), world);
@@ -183,7 +181,8 @@ impl Search {
     }
 }
 
-/// One step for each case that the rule or the caller distinguishes.
+/// One step for each case that the rule distinguishes. The final answers of the replicas, such as a
+/// denial, are left out: they also hold for all earlier attempts, and so may deny an effect.
 fn all_steps() -> Vec<Step> {
     let no_quorum = ClientError::Unavailable(Unavailable { reached: 1, total: 3, needed: 2 });
     vec![
