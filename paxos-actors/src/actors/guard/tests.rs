@@ -294,6 +294,36 @@ fn an_invalid_change_passes_so_that_the_replicas_name_the_reason() {
 }
 
 #[test]
+fn the_heartbeat_of_a_needed_node_must_show_no_obstacle() {
+    let with = |edit: fn(&mut Heartbeat)| {
+        let mut cluster = three();
+        edit(cluster.evidence.heartbeats.get_mut(&NodeId(2)).unwrap());
+        cluster
+    };
+    let reason = |decided| match decided {
+        Decided::Refused(_, refused) => refused.to_string(),
+        other => panic!("{other:?}"),
+    };
+    assert!(reason(with(|last| last.full = true).remove(3)).contains("node 2 has a full disk"));
+    assert!(reason(with(|last| last.leader = None).remove(3)).contains("node 2 is down or cut"));
+    let transfer = format!("{:?}", with(|last| last.can_lead = false).transfer(Some(2)));
+    assert!(transfer.starts_with("Refused") && transfer.contains("cannot lead now"), "{transfer}");
+
+    let mut cluster = three();
+    let members = cluster.evidence.present().clone();
+    let rejoin = cluster.guarded(members, Reconfigure::by_rejoin_of(NodeId(2))).change;
+    let rejoined = cluster.evidence.configurations.changed(Slot::FIRST, &rejoin).unwrap();
+    cluster.evidence.next = rejoined.newest().0;
+    cluster.evidence.configurations = rejoined;
+    let next = cluster.evidence.present().without(NodeId(3)).unwrap();
+    let mut request = cluster.guarded(next, "admin/ada".to_owned());
+    request.change.base = cluster.evidence.next;
+    let decided =
+        cluster.decide(|guard, now, evidence| guard.check_change(now, &request, evidence));
+    assert!(reason(decided).contains("node 2 runs as a former life"));
+}
+
+#[test]
 fn only_a_node_that_is_down_can_rejoin() {
     assert_eq!(three().crash(3).rejoin(3), Passed(STEP_MS, ()));
     assert_refused!(three().rejoin(3), STEP_MS, Rejoin, "node 3 still runs");
