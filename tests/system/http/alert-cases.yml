@@ -1,5 +1,5 @@
 # For `promtool test rules`. Node 1 leads, and applies 5,000 slots per second.
-rule_files: [../../apps/monitoring/alerts.yml]
+rule_files: [../../../apps/monitoring/alerts.yml]
 evaluation_interval: 15s
 tests:
   - interval: 15s

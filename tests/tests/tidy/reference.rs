@@ -41,7 +41,7 @@ fn the_variables_are_those_of_the_table() {
 #[test]
 fn the_table_of_variables_has_those_of_the_code() {
     let is_table = |file: &PathBuf| file.ends_with("pki/variables.rs");
-    let folders = ["apps", "paxos-actors/src", "paxos-net/src"];
+    let folders = ["apps", "paxos-actors/app", "paxos-actors/src", "paxos-net/src"];
     let files = folders.into_iter().flat_map(|folder| rust_files(&root().join(folder)));
     let mut used = literals(files.filter(|file| !is_table(file)), "PAXOS_");
     used.retain(|name| !"PAXOS_TEST_".starts_with(name.as_str()));
