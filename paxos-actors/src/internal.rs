@@ -44,9 +44,7 @@ pub use crate::log::memory::{Faults, MemoryDisk, SECTOR};
 pub use crate::log::retained::{LogReaderId, RetainedLog};
 pub use crate::log::segment_report::{LocatedRecord, SegmentReport};
 pub use crate::log::snapshot_content::SnapshotContent;
-pub use crate::log::snapshots::{
-    ChunkResult, SnapshotError, SnapshotOptions, SnapshotReport, Snapshots,
-};
+pub use crate::log::snapshots::{ChunkResult, SnapshotError, SnapshotReport, Snapshots};
 pub use crate::log::staging::{Staging, private_folder};
 pub use crate::log::stored_gate::StoredGate;
 pub use crate::log::writer::{DiskSpace, Log, LogOptions, open_log};

@@ -165,7 +165,7 @@ impl<S: StateMachine> Driver<S> {
     /// If the replica refuses the change.
     pub fn upgrade(&mut self) {
         while self.version() < S::VERSION {
-            if self.replica.configurations().newest().0 > self.replica.next() {
+            if self.has_pending_change() {
                 self.apply(Value::Noop);
             } else {
                 self.change_membership(|membership| membership.service_version = S::VERSION);
@@ -173,11 +173,18 @@ impl<S: StateMachine> Driver<S> {
         }
     }
 
-    /// Applies a change of the newest membership.
+    fn has_pending_change(&self) -> bool {
+        self.replica.configurations().newest().0 > self.replica.next()
+    }
+
+    /// Applies a change of the newest membership. Empty slots first let that one take effect.
     ///
     /// # Panics
     /// If the replica refuses the change.
     pub fn change_membership(&mut self, edit: impl FnOnce(&mut Membership)) {
+        while self.has_pending_change() {
+            self.apply(Value::Noop);
+        }
         let (base, mut membership) = self.replica.configurations().newest().clone();
         edit(&mut membership);
         let origin = self.origin();

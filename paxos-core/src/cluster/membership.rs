@@ -109,7 +109,6 @@ impl MemberRole {
     }
 
     /// Whether the member learns the chosen values and stores the state.
-    #[doc(hidden)]
     pub fn learns(self) -> bool {
         self != MemberRole::Witness
     }

@@ -27,9 +27,8 @@ pub struct Context<'a> {
     pub time: Time,
     /// The version of the service that the cluster runs in this slot.
     pub version: u32,
-    /// The name of the service that has this version. The example services need it for new rules:
-    /// as a part of another service, they get the name and the version of that service.
-    #[doc(hidden)]
+    /// The name of the service that has this version. A service needs it for new rules if another
+    /// service can contain it: it then gets the name and the version of that service.
     pub service: &'static str,
     /// The session of the command; 0 in calls without a command.
     pub session: SessionId,
@@ -147,7 +146,6 @@ impl<'a> Context<'a> {
 
     /// The number that tokens and first slots take from a date: its microseconds. `None` after
     /// 2112, because a wrong clock must not use up the numbers.
-    #[doc(hidden)]
     pub fn number_of_date(date: Duration) -> Option<u64> {
         u64::try_from(date.as_micros()).ok().filter(|number| *number <= DATE_NUMBER_MAX)
     }

@@ -78,7 +78,6 @@ impl Client {
     ///
     /// # Errors
     /// See [`ClientError`]; [`ClientError::Behind`] if no node knows these slots in time.
-    #[doc(hidden)]
     pub async fn members_at(&self, next: Slot) -> Result<MembersReport, ClientError> {
         let deadline = self.deadline();
         loop {
@@ -96,7 +95,6 @@ impl Client {
     /// The first slot of the newest membership that this client has heard of, and the address of
     /// each member. This sends no request: a node sends the addresses when the client connects, and
     /// after each change. There are none before the first connection.
-    #[doc(hidden)]
     pub fn member_addresses(&self) -> (Slot, BTreeMap<NodeId, String>) {
         self.inner.nodes.received_addresses()
     }

@@ -520,7 +520,6 @@ impl Client {
     ///
     /// # Errors
     /// See [`ClientError`].
-    #[doc(hidden)]
     pub async fn read_index(&self) -> Result<Slot, ClientError> {
         let call = Call::ReadIndex { level: ReadLevel::Linearizable };
         match self.ask(&call, self.deadline()).await {

@@ -15,7 +15,6 @@ impl Client {
     ///
     /// # Errors
     /// [`ClientError::OtherService`].
-    #[doc(hidden)]
     pub fn check_service<S: StateMachine>(&self) -> Result<(), ClientError> {
         let runs = &self.inner.service;
         if runs.is_empty() || runs == S::NAME {

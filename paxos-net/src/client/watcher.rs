@@ -154,7 +154,6 @@ impl Watcher {
     ///
     /// # Errors
     /// Those of [`Watcher::next`], [`ClientError::Undecodable`] and [`ClientError::ServiceFault`].
-    #[doc(hidden)]
     pub async fn next_as<E: DeserializeOwned>(&mut self) -> Result<Watched<E>, ClientError> {
         self.next().await?.decode()
     }

@@ -281,7 +281,6 @@ impl Credentials {
     }
 
     /// Whether they were read from files, which can change.
-    #[doc(hidden)]
     pub fn are_stored(&self) -> bool {
         !self.source.as_os_str().is_empty()
     }

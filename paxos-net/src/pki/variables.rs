@@ -90,7 +90,6 @@ impl VariableError {
 
 impl<'a> Variables<'a> {
     /// The environment of this process.
-    #[doc(hidden)]
     pub const ENVIRONMENT: Variables<'static> = Variables { pairs: None };
 
     /// These names and values, for example from your own configuration.

@@ -10,6 +10,7 @@ use crate::wire::peer_list::PeerList;
 pub(crate) const DISCOVERY_ALPN: &str = "paxos-discovery/1";
 
 /// Why any other handshake with such a node fails. quinn passes on only the text of that error.
+/// `doctor` recognises it, so these words are a part of the protocol.
 pub const WAITS_FOR_CLUSTER: &str =
     "it has no data, and waits to join a cluster: its log has the reason";
 

@@ -1,5 +1,6 @@
 //! No code stays only for old programs, and no item is public without a user.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 
@@ -75,14 +76,42 @@ fn another_crate_uses_each_internal_item() {
 }
 
 /// Users learn from the examples, so these may need nothing that users lack.
+/// The functions and constants of the product whose names only hidden items have.
+fn hidden_members() -> BTreeSet<String> {
+    let mut hidden = BTreeSet::new();
+    let mut visible = BTreeSet::new();
+    for path in product_files() {
+        let text = read(path);
+        let mut is_hidden = false;
+        for line in text.lines().map(str::trim) {
+            let mut words = code(line).split(|c: char| !c.is_alphanumeric() && c != '_');
+            words.find(|word| ["fn", "const"].contains(word));
+            if let Some(name) = words.find(|word| !["fn", ""].contains(word)) {
+                if is_hidden { &mut hidden } else { &mut visible }.insert(name.to_owned());
+            }
+            is_hidden = line == "#[doc(hidden)]" || (is_hidden && line.starts_with("#["));
+        }
+    }
+    &hidden - &visible
+}
+
 #[test]
 fn the_examples_use_only_the_public_api() {
+    let hidden = hidden_members();
+    assert!(hidden.contains("has_lease"), "the hidden items were not found: {hidden:?}");
     let mut found = Vec::new();
     for example in ["apps/counter", "apps/chat", "apps/lock"] {
         for path in rust_files(&root().join(example)) {
             let text: String = read(path.clone()).lines().map(code).collect();
             let private = ["paxos_core", "paxos_net", "internal"];
-            let used = private.into_iter().filter(|name| names(&text, name));
+            let calls = |name: &&str| {
+                text.contains(&format!(".{name}("))
+                    || (names(&text, name)
+                        && text.contains(&format!("::{name}"))
+                        && !text.contains(&format!("::{name}::")))
+            };
+            let members = hidden.iter().map(String::as_str).filter(calls);
+            let used = private.into_iter().filter(|name| names(&text, name)).chain(members);
             found.extend(used.map(|name| format!("{}: {name}", path.display())));
         }
     }

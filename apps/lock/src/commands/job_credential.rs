@@ -117,8 +117,9 @@ mod tests {
         let first = read();
         issuer.renew(&file).unwrap();
         assert_ne!(read().report().serial, first.report().serial);
-        let now = SystemTime::now();
-        assert_eq!(first.expiry_warning(now + 2 * RENEWAL_INTERVAL), None);
-        assert_eq!(first.expiry_warning(now + 2 * LIFE).unwrap().text, "has expired");
+        let expiry = SystemTime::UNIX_EPOCH + Duration::from_secs(first.report().expires_s);
+        let left = expiry.duration_since(SystemTime::now()).unwrap();
+        // A short credential warns in the last quarter of its life.
+        assert!(2 * RENEWAL_INTERVAL + LIFE / 4 < left && left <= LIFE, "{left:?}");
     }
 }
