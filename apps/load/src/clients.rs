@@ -98,7 +98,6 @@ impl CountingClients {
     }
 
     /// The number of acknowledged increments so far.
-    #[doc(hidden)]
     pub fn acknowledged(&self) -> u64 {
         self.run.recorder().acknowledged()
     }

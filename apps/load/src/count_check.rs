@@ -38,7 +38,6 @@ impl CountCheck {
     }
 
     /// Whether the counter contains every acknowledged increment exactly once.
-    #[doc(hidden)]
     pub fn is_passed(&self) -> bool {
         self.lost == 0 && self.doubled == 0
     }

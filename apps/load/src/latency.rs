@@ -58,7 +58,6 @@ impl Latency {
     }
 
     /// The number and the quantiles of all recorded latencies.
-    #[doc(hidden)]
     pub fn summary(&self) -> LatencySummary {
         let quantiles = Quantiles {
             p50_us: self.micros.value_at_quantile(0.5),

@@ -75,7 +75,6 @@ impl<'a> LeaderKiller<'a> {
     ///
     /// # Errors
     /// If a node does not restart, or exits by itself.
-    #[doc(hidden)]
     pub async fn finish(mut self) -> anyhow::Result<LeaderKills> {
         self.restart().await?;
         self.observe_leader().await?;

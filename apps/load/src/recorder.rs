@@ -131,7 +131,6 @@ impl Recorder {
     }
 
     /// The number of acknowledged increments so far.
-    #[doc(hidden)]
     pub fn acknowledged(&self) -> u64 {
         self.totals.increments.len() as u64
     }
@@ -140,7 +139,6 @@ impl Recorder {
     ///
     /// # Errors
     /// I/O errors of the history file.
-    #[doc(hidden)]
     pub fn flush(&mut self) -> io::Result<Totals> {
         if let Some(file) = &mut self.history {
             file.flush()?;

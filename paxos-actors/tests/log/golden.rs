@@ -21,7 +21,7 @@ use crate::support::*;
 const RECORDS: &str = "records.txt";
 
 fn folder() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/log/golden")
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("log/golden")
 }
 
 /// Two runs of a node with every kind of record, several segments, and a trimmed log.

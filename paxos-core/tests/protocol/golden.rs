@@ -29,7 +29,7 @@ const SCRIPTS_MIN: usize = 8;
 
 #[test]
 fn every_script_has_the_expected_effects() {
-    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden");
+    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("golden");
     let mut scripts: Vec<PathBuf> = fs::read_dir(&directory)
         .expect("the directory with the scripts")
         .map(|entry| entry.expect("an entry").path())
