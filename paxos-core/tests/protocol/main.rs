@@ -19,7 +19,6 @@ mod learner;
 mod lease_length;
 mod local_orders;
 mod measurements;
-mod narrow_rounds;
 mod peer_snapshots;
 mod priorities;
 mod quorums;
