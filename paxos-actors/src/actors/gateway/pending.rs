@@ -80,20 +80,18 @@ impl Pending {
             Call::Reconfigure { .. } | Call::Transfer { .. } => PROCEDURE_TIMEOUT_MAX_MS,
             _ => TIMEOUT_MAX_MS,
         };
-        let mut pending = Pending {
+        Pending {
             source,
             connection,
             id,
-            identity,
+            identity: rejoin_identity(&identity, &call).unwrap_or(identity),
             call,
             deadline: now.after(Duration::from_millis(timeout_ms.min(timeout_max_ms))),
             admission: AdmissionKind::Ordinary,
             may_be_logged: false,
             stays_local: false,
             is_checked: false,
-        };
-        pending.recognise_rejoin();
-        pending
+        }
     }
 
     /// Identifies the request among those that wait.
@@ -193,20 +191,17 @@ impl Pending {
         }
         response
     }
-
-    /// If a node asks for its own rejoin, the request gets the identity that marks one in the log.
-    fn recognise_rejoin(&mut self) {
-        if let Some(node) = self.identity.strip_prefix("peer/").and_then(|id| id.parse().ok())
-            && let Call::Reconfigure(request) = &self.call
-            && request.is_rejoin
-            && !request.is_forced
-        {
-            self.identity = Reconfigure::by_rejoin_of(NodeId(node)).into();
-        }
-    }
 }
 
 /// Whether a command of this size in bytes is large.
 pub(super) fn is_large(size: usize) -> bool {
     size >= LARGE
+}
+
+/// If a node asks for its own rejoin, the request gets the identity that marks one in the log.
+fn rejoin_identity(identity: &str, call: &Call) -> Option<Arc<str>> {
+    let Call::Reconfigure(request) = call else { return None };
+    let node = identity.strip_prefix("peer/")?.parse().ok()?;
+    let is_rejoin = request.is_rejoin && !request.is_forced;
+    is_rejoin.then(|| Reconfigure::by_rejoin_of(NodeId(node)).into())
 }

@@ -131,6 +131,10 @@ fn remove_from(queue: &mut VecDeque<Pending>, selected: impl Fn(&Pending) -> boo
     if !queue.iter().any(&selected) {
         return Vec::new();
     }
+    // Usually all reads leave together. They then take the memory of the queue with them.
+    if queue.iter().all(&selected) {
+        return std::mem::replace(queue, VecDeque::with_capacity(queue.len())).into();
+    }
     let (removed, remaining): (Vec<_>, Vec<_>) = queue.drain(..).partition(selected);
     *queue = remaining.into();
     removed
