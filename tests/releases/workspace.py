@@ -3,9 +3,6 @@
 import json
 import subprocess
 from pathlib import Path
-from typing import Any
-
-Json = Any
 
 ROOT = Path(__file__).resolve().parents[2]
 
@@ -54,9 +51,13 @@ class Workspace:
 
     def example_flags(self, package: str) -> list[str]:
         """The flags with which rustc finds the crates that an example of a package may use."""
-        crate = self._library_target(package)["name"]
-        library = self._libraries[self._members[package]["id"]]
-        return [*self.dependency_flags(package), f"--extern={crate}={library}"]
+        member = self._members[package]
+        own = [
+            f"--extern={target['name']}={self._libraries[member['id']]}"
+            for target in member["targets"]
+            if "lib" in target["kind"]
+        ]
+        return [*self.dependency_flags(package), *own]
 
     def dependency_flags(self, package: str) -> list[str]:
         """Like `example_flags`, but without the library of the package itself."""
@@ -66,9 +67,3 @@ class Workspace:
             if library := self._libraries.get(dependency["pkg"]):
                 flags.append(f"--extern={dependency['name']}={library}")
         return flags
-
-    def _library_target(self, package: str) -> Json:
-        if package not in self._members:
-            raise SystemExit(f"the workspace has no package {package}")
-        targets = self._members[package]["targets"]
-        return next(target for target in targets if "lib" in target["kind"])
