@@ -1,5 +1,5 @@
 // The rooms and their messages, on the page of a node.
-import { addOutbox, addSection, element, get, keep, recall, remember, repeat, segment, send } from "/page/0.js";
+import { addOutbox, addSection, element, get, keep, recall, remember, repeat, segment } from "/page/0.js";
 
 const PAGE_SIZE = 50;
 const MESSAGES_INTERVAL_MS = 250;
@@ -48,7 +48,7 @@ function line({ seq, author: name, text: said, said_at }) {
 }
 
 const path = (name = room) => `/v1/rooms/${segment(name)}/messages`;
-const membersPath = () => `/v1/rooms/${segment(room)}/members`;
+const membersPath = (name = room) => `/v1/rooms/${segment(name)}/members`;
 
 // Shows the newest messages of the room.
 async function open() {
@@ -146,7 +146,7 @@ async function showMembers() {
     button.onclick = () => {
       const effect = member === SHARED ? "Every user of this page without a certificate loses access to it." : "";
       const question = names.length > 1 ? `Remove ${member} from ${asked}? ${effect}` : `Delete ${asked}? Only an admin can.`;
-      if (confirm(question)) changeMember("DELETE", member);
+      if (confirm(question)) submit({ room: asked, member, isRemoval: true });
     };
     return button;
   }));
@@ -154,14 +154,21 @@ async function showMembers() {
   if (names.length > 0) members.prepend(element("span", { className: "quiet" }, `Private room: ${readers} and admins can read it.`));
 }
 
-async function changeMember(method, member) {
+// Messages and changes of members share one outbox. A message that overtook an invitation would be
+// in a public room.
+function submit(change) {
   problem.textContent = "";
-  try {
-    await send(method, membersPath(), { member });
-  } catch (error) {
-    problem.textContent = error.message;
-  }
-  await showMembers();
+  addChange(change);
+}
+
+function describe(change) {
+  if (change.member === undefined) return `${change.name} in ${change.room}: ${change.text}`;
+  return change.isRemoval ? `Remove ${change.member} from ${change.room}` : `Invite ${change.member} to ${change.room}`;
+}
+
+function request(change) {
+  if (change.member === undefined) return ["POST", path(change.room), { name: change.name, text: change.text }];
+  return [change.isRemoval ? "DELETE" : "POST", membersPath(change.room), { member: change.member }];
 }
 
 function enter(name) {
@@ -183,8 +190,7 @@ const form = element("form", {},
 form.onsubmit = (event) => {
   event.preventDefault();
   if (text.value.trim() === "" || !isUsable(room)) return;
-  problem.textContent = "";
-  say({ room, name: author.value, text: text.value });
+  submit({ room, name: author.value, text: text.value });
   setDraft("");
 };
 text.onkeydown = (event) => {
@@ -220,19 +226,19 @@ newRoom.onclick = () => {
 invite.onclick = () => {
   const member = prompt(`Name of the member. Admins and all members can use this room. If ${SHARED} is a member, ` +
     "every user of this page can.");
-  if (member) changeMember("POST", member);
+  if (member) submit({ room, member });
 };
 
 section.append(element("div", { className: "row" }, element("label", { htmlFor: "room" }, "Room"), rooms, newRoom, invite),
   members, messages, form, problem);
-const say = addOutbox(section, "unsaved", {
-  describe: (said) => `${said.name} in ${said.room}: ${said.text}`,
-  request: (said) => ["POST", path(said.room), { name: said.name, text: said.text }],
-  done: () => showNew().catch(() => {}),
-  // The text returns to its field, unless that would mix it with another one.
-  refused(said, error) {
-    if (text.value !== "" || said.room !== room) return false;
-    setDraft(said.text);
+const addChange = addOutbox(section, "unsaved", {
+  describe,
+  request,
+  done: (change) => (change.member === undefined ? showNew() : showMembers()).catch(() => {}),
+  // The text of a message returns to its field, unless that would mix it with another one.
+  refused(change, error) {
+    if (change.member !== undefined || text.value !== "" || change.room !== room) return false;
+    setDraft(change.text);
     problem.textContent = error.message;
     return true;
   },

@@ -57,8 +57,25 @@ export function segment(name) {
 }
 
 // The part of the address after "#" keeps what another node needs to continue this page.
-const memory = new URLSearchParams(location.hash.slice(1));
+// The address follows with a delay, so a reload continues with a copy in the storage of the tab.
+const isReload = performance.getEntriesByType("navigation")[0]?.type === "reload";
+const copy = isReload ? withStorage((storage) => storage.getItem("memory")) : null;
+const memory = new URLSearchParams(copy ?? location.hash.slice(1));
 let addressTimer = null;
+saveCopy();
+
+// Users can block the storage.
+function withStorage(use) {
+  try {
+    return use(sessionStorage);
+  } catch {
+    return null;
+  }
+}
+
+function saveCopy() {
+  withStorage((storage) => storage.setItem("memory", memory));
+}
 
 export function recall(key) {
   return memory.get(key) ?? "";
@@ -73,6 +90,7 @@ export function remember(key, value) {
 
 // Browsers refuse frequent changes of the address.
 function updateAddress() {
+  saveCopy();
   clearTimeout(addressTimer);
   addressTimer = setTimeout(() => history.replaceState(null, "", `#${memory}`), ADDRESS_DELAY_MS);
 }
@@ -178,7 +196,8 @@ function answerOf({ response, text }) {
 }
 
 // Adds a list of the changes that are not saved yet to a section, and returns the function that adds a
-// change. They are sent in order. A change is any JSON value, and `kind` has these functions for it:
+// change. They are sent in order, and one that fails stops those behind it, which may depend on it.
+// A change is any JSON value, and `kind` has these functions for it:
 // `describe` returns its text, `request` its method, path and body, and `done` is told that it is
 // saved. `refused` gets the error too, and returns whether the change can leave the list.
 export function addOutbox(section, key, kind) {
@@ -225,6 +244,10 @@ export function addOutbox(section, key, kind) {
       remove(entry);
       kind.done(entry.change);
     } catch (error) {
+      for (const later of entries.filter((one) => one.isQueued && one !== entry)) {
+        later.isQueued = false;
+        hold(later, "Stopped, because an earlier change has failed.");
+      }
       if (!error.isRefusal) hold(entry, `This may or may not have been saved: ${error.message}`);
       else if (kind.refused(entry.change, error)) remove(entry);
       else {
