@@ -70,8 +70,8 @@ pub struct ClusterFile {
 pub enum ClusterFileError {
     /// The file could not be read or written.
     #[error(
-        "{path}: {error}; set PAXOS_PEERS, choose another cluster file with --cluster, or create \
-         one with init"
+        "{path}: {error}; set PAXOS_PEERS, choose another cluster file (such as --cluster \
+         dev/cluster.toml), or create one with init"
     )]
     Io {
         /// The file.
