@@ -96,6 +96,7 @@ pub use crate::client::watcher::{Watched, Watcher};
 pub use crate::client::{Client, ClientConfig};
 pub use crate::pki::certs::CertsError;
 pub use crate::pki::credentials::{Credentials, CredentialsError};
+#[cfg(feature = "secret")]
 pub use crate::pki::secret::ClusterSecret;
 pub use crate::pki::variables::{VariableError, Variables};
 pub use crate::status::health::ClusterHealth;
