@@ -2,6 +2,7 @@
 
 use std::fs;
 
+use paxos_tests::USES_LINUX;
 use paxos_tests::processes::failing::program_with;
 use paxos_tests::processes::output::run_command;
 use paxos_tests::processes::process::counter_command;
@@ -55,7 +56,8 @@ fn a_panic_under_a_static_lock_drops_only_its_command() {
     let log = node.stderr();
     assert!(log.contains("restarting in 100ms") && log.contains("restarting in 200ms"), "{log}");
     assert_eq!(open_files(&node), pipes);
-    if let Ok(name) = fs::read_to_string(format!("/proc/{}/comm", node.id())) {
+    if USES_LINUX {
+        let name = fs::read_to_string(format!("/proc/{}/comm", node.id())).unwrap();
         assert_eq!(name.trim(), "memory");
     }
     node.signal(Signal::TERM);
