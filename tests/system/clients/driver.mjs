@@ -8,7 +8,6 @@ import process from "node:process";
 import { createInterface } from "node:readline";
 import { setTimeout as sleep } from "node:timers/promises";
 
-import { parse, stringify } from "lossless-json";
 import { Client } from "paxos-client";
 
 const clients = new Map();
@@ -36,7 +35,8 @@ const ofProcess = {
 };
 
 function send(fields) {
-  process.stdout.write(`${stringify(fields)}\n`);
+  const digits = (_, value) => (typeof value === "bigint" ? JSON.rawJSON(value) : value);
+  process.stdout.write(`${JSON.stringify(fields, digits)}\n`);
 }
 
 function optionsOf({ timeout, ttl, wait, if_value, allow_plain_token, ...others }) {
@@ -76,7 +76,8 @@ async function run(request) {
 }
 
 for await (const line of createInterface({ input: process.stdin })) {
-  const request = parse(line, null, (text) => (/^\d{16,}$/.test(text) ? BigInt : Number)(text));
+  const exact = (_, value, { source }) => (/^\d{16,}$/.test(source) ? BigInt(source) : value);
+  const request = JSON.parse(line, exact);
   run(request).then(
     (result) => send({ id: request.id, result }),
     ({ name, message, key }) => send({ id: request.id, error: name, text: message, key }),

@@ -156,9 +156,8 @@ PYTHON = {
 
 NODE_BEGINNING = """
 import assert from "node:assert/strict";
-import { createRequire } from "node:module";
 import { Client } from "paxos-client";
-const { COUNTER, LOCK, STAND_IN } = process.env, require = createRequire(import.meta.url);
+const { COUNTER, LOCK, STAND_IN } = process.env;
 """
 
 NODE = {
@@ -185,8 +184,17 @@ NODE = {
         await events.next();
         await Promise.all([assert.rejects(events.next(), /closed/), client.close()]);
     """,
+    "the end of a block closes its client": """
+        const client = new Client(STAND_IN);
+        {
+            await using inner = client;
+            await inner.command(null);
+        }
+        await assert.rejects(client.command(null), /closed/);
+    """,
     "the fast parser": """
-        require("lossless-json").parse = assert.fail;
+        const parse = JSON.parse;
+        JSON.parse = (text, reviver) => (reviver ? assert.fail() : parse(text));
         const { answer, slot } = await new Client(STAND_IN).read(null);
         assert.deepEqual([answer, slot], [":12345678901234567890", Number.MAX_SAFE_INTEGER]);
     """,
@@ -242,7 +250,7 @@ def check_commonjs(place):
         'import { Client } from "paxos-client";\nvoid new Client("http://127.0.0.1:1").close();\n')
     tools = "../source/node_modules"
     shell(f"""for module in commonjs node16; do
-                  {tools}/.bin/tsc --strict --skipLibCheck --target es2022 --module $module \\
+                  {tools}/.bin/tsc --strict --skipLibCheck --types node --module $module \\
                       --typeRoots {tools}/@types old.cts
               done
               node old.cjs""", place.project)

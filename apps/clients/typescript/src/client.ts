@@ -89,6 +89,11 @@ export class Client {
     return this.nodes.close();
   }
 
+  /** `await using` closes the client at the end of its block. */
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.close();
+  }
+
   /**
    * Runs a command once, and returns its reply. Both have the JSON form of their types.
    * It fails with `NoEffect` or `OutcomeUnknown`.

@@ -108,8 +108,7 @@ export class Nodes {
 
   /** `close` waits until the returned function is called. */
   delayClose(): () => void {
-    let end = (): void => undefined;
-    const departure = new Promise<void>((resolve) => (end = resolve));
+    const { promise: departure, resolve: end } = Promise.withResolvers<void>();
     this.departures.add(departure);
     return () => {
       this.departures.delete(departure);

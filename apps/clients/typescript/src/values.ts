@@ -1,7 +1,5 @@
 import { types } from "node:util";
 
-import { isInteger, parse } from "lossless-json";
-
 /** In the JSON of a service, an integer above 2^53 is a `bigint`. */
 export type Integer = number | bigint;
 
@@ -41,12 +39,14 @@ export interface Lagged {
 }
 
 export function decode(json: string): unknown {
-  // The built-in parser is far faster, and exact up to 2^53.
+  // Without a reviver, the parser is far faster, and exact up to 2^53.
   const value: unknown = JSON.parse(json);
-  if (!hasLargeNumber(value)) return value;
-  const exact = (digits: string): Integer =>
-    isInteger(digits) && !Number.isSafeInteger(Number(digits)) ? BigInt(digits) : Number(digits);
-  return parse(json, null, { parseNumber: exact, onDuplicateKey: ({ newValue }) => newValue });
+  return hasLargeNumber(value) ? JSON.parse(json, exact) : value;
+}
+
+/** A reviver that reads a large integer from its digits. */
+function exact(_name: string, value: unknown, { source = "" }: { source?: string } = {}): unknown {
+  return /^-?\d+$/.test(source) && !Number.isSafeInteger(value) ? BigInt(source) : value;
 }
 
 /**
