@@ -25,7 +25,7 @@ pub use crate::endpoint::state::socket::EndpointSocket;
 pub use crate::endpoint::waiting::{MemberDial, MemberDials, WaitingEndpoint};
 pub use crate::pki::authority::{Authority, KeyKind, LEAF_LIFE};
 pub use crate::pki::certs;
-pub use crate::pki::credentials::{CertificateReport, Serial, expiry_warning};
+pub use crate::pki::credentials::{CertificateReport, Serial, expiry_warning, ring_provider};
 pub use crate::pki::git_ignore::{GIT_IGNORE, KEY_PATTERNS, keep_out_of_git};
 pub use crate::pki::host_name::{FURTHER_NAMES_MAX, HostName};
 pub use crate::pki::identity::{ANY_CLUSTER, Identity, IdentityRole, is_admin, server_name};

@@ -2,13 +2,9 @@
 
 use std::ffi::c_long;
 
-use libmimalloc_sys::{mi_option_set_default, mi_option_t};
-
 #[doc(no_inline)]
 pub use mimalloc::MiMalloc;
-
-/// `mi_option_purge_delay` in `mimalloc.h`. The bindings have no name for it.
-const PURGE_DELAY: mi_option_t = 15;
+use mimalloc::sys::mi_option_purge_delay;
 
 const PURGE_DELAY_MS: c_long = 10_000;
 
@@ -17,24 +13,20 @@ const PURGE_DELAY_MS: c_long = 10_000;
 ///
 /// Each trim of the log frees memory that a busy node soon needs again. New pages would delay its
 /// commands.
-#[allow(unsafe_code, reason = "the crate mimalloc does not wrap this function")]
 pub fn keep_freed_memory() {
-    // SAFETY: The function checks the option, and stores one integer. Any delay is valid.
-    unsafe { mi_option_set_default(PURGE_DELAY, PURGE_DELAY_MS) }
+    if std::env::var_os("MIMALLOC_PURGE_DELAY").is_none() {
+        mimalloc::option_set(mi_option_purge_delay, PURGE_DELAY_MS);
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// The old value also shows that the option still has this number.
     #[test]
-    #[allow(unsafe_code, reason = "the crate mimalloc cannot read an option")]
     fn the_delay_rises_from_one_second_to_ten() {
-        // SAFETY: No other thread of this program uses mimalloc.
-        let delay = || unsafe { libmimalloc_sys::mi_option_get(PURGE_DELAY) };
-        assert_eq!(delay(), 1000);
+        assert_eq!(mimalloc::option_get(mi_option_purge_delay), 1000);
         keep_freed_memory();
-        assert_eq!(delay(), 10_000);
+        assert_eq!(mimalloc::option_get(mi_option_purge_delay), 10_000);
     }
 }

@@ -6,8 +6,8 @@ use actix_web::http::header::{ALLOW, HeaderValue};
 use actix_web::http::{Method, StatusCode};
 use actix_web::web::Data;
 use actix_web::{HttpRequest, HttpResponse, ResponseError};
-use utoipa::openapi::OpenApi;
-use utoipa::openapi::path::ParameterIn;
+use utoipa::openapi::path::{Parameter, ParameterIn};
+use utoipa::openapi::{OpenApi, RefOr};
 
 use super::HttpError;
 
@@ -22,6 +22,11 @@ struct PathMethod {
     method: Method,
     /// The headers that its description lists, in lower case.
     headers: Vec<String>,
+}
+
+fn header_name(parameter: &RefOr<Parameter>) -> Option<String> {
+    let RefOr::T(parameter) = parameter else { return None };
+    (parameter.parameter_in == ParameterIn::Header).then(|| parameter.name.to_ascii_lowercase())
 }
 
 impl PathMethods {
@@ -45,9 +50,7 @@ impl PathMethods {
             for (method, operation) in operations {
                 let Some(operation) = operation else { continue };
                 let parameters = item.parameters.iter().chain(&operation.parameters).flatten();
-                let headers =
-                    parameters.filter(|parameter| parameter.parameter_in == ParameterIn::Header);
-                let headers = headers.map(|header| header.name.to_ascii_lowercase()).collect();
+                let headers = parameters.filter_map(header_name).collect();
                 methods.push(PathMethod { template: path.clone(), method, headers });
             }
         }

@@ -434,7 +434,7 @@ pub(super) fn read_key(path: &Path) -> Result<String, CredentialsError> {
 
 /// The other provider of rustls needs a large C library, and a much longer build.
 #[allow(deprecated, reason = "rustls 0.23.48 deprecates ring for its lack of post-quantum TLS")]
-pub(crate) fn ring_provider() -> CryptoProvider {
+pub fn ring_provider() -> CryptoProvider {
     rustls::crypto::ring::default_provider()
 }
 

@@ -194,8 +194,8 @@ impl Entropy {
     pub(crate) fn quic_seed(&self) -> Option<[u8; 32]> {
         let Entropy::Seeded(random) = self else { return None };
         let mut seed = [0; 32];
-        for part in seed.chunks_exact_mut(8) {
-            part.copy_from_slice(&random.lock().draw().to_le_bytes());
+        for part in seed.as_chunks_mut().0 {
+            *part = random.lock().draw().to_le_bytes();
         }
         Some(seed)
     }

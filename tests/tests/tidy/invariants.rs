@@ -27,8 +27,8 @@ fn invariants(source: &str) -> Vec<String> {
 fn cited(invariant: &str) -> Vec<(&str, &str)> {
     let (_, citation) = invariant.split_once("Checked by").unwrap_or_default();
     let parts: Vec<&str> = citation.split('`').collect();
-    let pairs = parts.chunks_exact(2);
-    pairs.map(|pair| (pair[0].split_whitespace().last().unwrap_or_default(), pair[1])).collect()
+    let pairs = parts.as_chunks().0.iter();
+    pairs.map(|[text, name]| (text.split_whitespace().last().unwrap_or_default(), *name)).collect()
 }
 
 /// The texts with which the calls of a function begin.

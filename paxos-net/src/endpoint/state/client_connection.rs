@@ -144,6 +144,6 @@ impl ClientConnection {
 
     fn requests_done(&self, count: usize) {
         let subtract = |in_flight: usize| Some(in_flight.saturating_sub(count));
-        self.in_flight.fetch_update(Ordering::Relaxed, Ordering::Relaxed, subtract).ok();
+        self.in_flight.try_update(Ordering::Relaxed, Ordering::Relaxed, subtract).ok();
     }
 }
