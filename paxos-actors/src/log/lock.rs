@@ -145,6 +145,8 @@ pub enum LockError {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     #[test]
@@ -152,7 +154,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let lock = DirectoryLock::acquire(&directory).unwrap();
         let _inherited = lock.file.try_clone().unwrap();
-        assert!(matches!(DirectoryLock::acquire(&directory), Err(LockError::Held { .. })));
+        assert_matches!(DirectoryLock::acquire(&directory), Err(LockError::Held { .. }));
         drop(lock);
         DirectoryLock::acquire(&directory).unwrap();
     }

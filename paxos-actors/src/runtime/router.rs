@@ -414,6 +414,7 @@ fn is_fetch(message: &Message) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
     use std::sync::atomic::AtomicUsize;
 
     use actix::{Actor, Context, Handler};
@@ -452,7 +453,7 @@ mod tests {
         router.spawn_task("faulty", async { panic!("a planted panic") });
         tokio::task::yield_now().await;
         drop(router);
-        assert!(matches!(reported.recv().await, Some(Failure::Actor("faulty"))));
+        assert_matches!(reported.recv().await, Some(Failure::Actor("faulty")));
         assert!(reported.recv().await.is_none());
     }
 

@@ -1,5 +1,6 @@
 //! A replica with a log that the test writes.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -191,7 +192,7 @@ impl<S: StateMachine> Driver<S> {
         let by = Reconfigure::BY_CLUSTER.to_owned();
         let change = Box::new(Reconfigure { base, membership, origin, by });
         let outcomes = self.apply(Value::Reconfigure(change));
-        assert!(matches!(outcomes[..], [Outcome::Reconfigured(_)]), "{outcomes:?}");
+        assert_matches!(outcomes[..], [Outcome::Reconfigured(_)], "{outcomes:?}");
     }
 
     /// Switches to the latest [version of the framework](paxos_core::Context::framework_version),

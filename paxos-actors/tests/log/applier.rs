@@ -1,5 +1,6 @@
 //! An applier that stops between two slots, and a new one that starts from the same disk.
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 
 use paxos_actors::internal::{
@@ -120,7 +121,7 @@ fn a_stop_after_any_slot_changes_no_reply_event_or_hash() {
     let (whole, last_state) = run(&disk_with_a_drop(), None, None, usize::MAX);
     assert_eq!(whole.len(), 8);
     let outcomes = &whole[&DROPPED].0.outcomes;
-    assert!(matches!(&outcomes[..], [Outcome::Replied(reply)] if marks::is_dropped(reply)));
+    assert_matches!(&outcomes[..], [Outcome::Replied(reply)] if marks::is_dropped(reply));
     assert_eq!(whole[&Slot(8)].0.outcomes, [Outcome::Replied(vec![2 + 3 + 5 + 7 + 8].into())]);
 
     for memory_bytes in [None, Some(0)] {

@@ -1,5 +1,7 @@
 //! Crashes and failing disks: every acknowledged record must survive.
 
+use std::assert_matches;
+
 use paxos_actors::internal::{DiskSpace, LogError, MemoryDisk, OpenError};
 use paxos_core::internal::{Record, Recovered};
 use paxos_core::{FrameworkVersion, Random, Slot};
@@ -117,11 +119,11 @@ fn a10_disk8_after_a_failed_sync_the_log_refuses_every_operation() {
     log.append(&[promised(1)]).unwrap();
     machine.at().faults.fail_next_sync = true;
     let error = log.append(&[promised(2)]).unwrap_err();
-    assert!(matches!(&error, LogError::Sync { path, .. } if path.ends_with(FIRST)), "{error}");
+    assert_matches!(&error, LogError::Sync { path, .. } if path.ends_with(FIRST), "{error}");
     let changes = machine.at().changes();
-    assert!(matches!(log.append(&[promised(3)]), Err(LogError::GivenUp { .. })));
-    assert!(matches!(log.idle(), Err(LogError::GivenUp { .. })));
-    assert!(matches!(log.release(), Err(LogError::GivenUp { .. })));
+    assert_matches!(log.append(&[promised(3)]), Err(LogError::GivenUp { .. }));
+    assert_matches!(log.idle(), Err(LogError::GivenUp { .. }));
+    assert_matches!(log.release(), Err(LogError::GivenUp { .. }));
     assert_eq!(machine.at().changes(), changes, "a sync must not be retried");
 }
 
@@ -155,7 +157,7 @@ fn disk7_a_full_disk_accepts_promises_and_later_values_again() {
             Err(error) => break error,
         }
     };
-    assert!(matches!(&error, LogError::NoSpace { .. }), "{error}");
+    assert_matches!(&error, LogError::NoSpace { .. }, "{error}");
     assert!(error.to_string().contains("memory/"), "{error}");
     assert_eq!(log.space(), DiskSpace::Full);
     // The reserve of the segment is enough for promises and restarts.

@@ -1,6 +1,7 @@
 //! Damaged files: the log is refused with the file and the offset, or the damage is a torn tail.
 //! Damaged records are never used.
 
+use std::assert_matches;
 use std::path::Path;
 
 use paxos_actors::internal::{FrameError, Log, LogOptions, MemoryDisk, OpenError};
@@ -199,7 +200,7 @@ fn a12_the_loss_of_the_last_record_is_detected_after_the_log_was_idle() {
     assert!(log.idle().unwrap());
     machine.at().flip(FIRST, last + 33, 0);
     let damaged = machine.open().err().unwrap();
-    assert!(matches!(damaged, OpenError::Damaged { offset, .. } if offset == last as u64));
+    assert_matches!(damaged, OpenError::Damaged { offset, .. } if offset == last as u64);
 }
 
 #[test]
@@ -252,7 +253,7 @@ fn disk5_a_segment_under_the_name_of_another_is_refused() {
     }
     let second = machine.bytes(SECOND);
     machine.at().overwrite("log-0000000003.seg", second);
-    assert!(matches!(machine.open(), Err(OpenError::Damaged { .. })));
+    assert_matches!(machine.open(), Err(OpenError::Damaged { .. }));
 }
 
 #[test]
@@ -266,7 +267,7 @@ fn disk4_an_invalid_frame_before_the_last_segment_is_always_damage() {
     let end = *frames(&machine.bytes(FIRST)).last().unwrap();
     machine.at().flip(FIRST, end + 7, 0);
     let error = machine.open().err().unwrap();
-    assert!(matches!(error, OpenError::Damaged { offset, .. } if offset == end as u64), "{error}");
+    assert_matches!(error, OpenError::Damaged { offset, .. } if offset == end as u64, "{error}");
 }
 
 #[test]
@@ -274,7 +275,7 @@ fn disk9_an_unreadable_log_does_not_open() {
     let machine = Machine::new();
     machine.start();
     machine.at().faults.unreadable = true;
-    assert!(matches!(machine.open(), Err(OpenError::Disk(_))));
+    assert_matches!(machine.open(), Err(OpenError::Disk(_)));
 }
 
 #[test]
@@ -288,7 +289,7 @@ fn disk14_a_tail_of_zeros_is_not_read_as_records() {
     // The first frame is lost too. It is known to have been synced.
     machine.change(FIRST, |bytes| bytes.fill(0));
     let error = machine.open().err().unwrap();
-    assert!(matches!(error, OpenError::Damaged { trouble: FrameError::Missing, .. }), "{error}");
+    assert_matches!(error, OpenError::Damaged { trouble: FrameError::Missing, .. }, "{error}");
 }
 
 #[test]
@@ -313,13 +314,13 @@ fn disk15_foreign_and_invalid_identities_are_refused() {
         Log::open(disk, cluster, node, LogOptions::default()).err().unwrap()
     };
     let other = open(ClusterId(9), NODE);
-    assert!(matches!(other, OpenError::OtherCluster { found: CLUSTER, .. }), "{other}");
+    assert_matches!(other, OpenError::OtherCluster { found: CLUSTER, .. }, "{other}");
     assert!(other.to_string().contains(&CLUSTER.to_string()), "{other}");
     let other = open(CLUSTER, NodeId(2));
-    assert!(matches!(other, OpenError::OtherNode { found: NODE, .. }), "{other}");
+    assert_matches!(other, OpenError::OtherNode { found: NODE, .. }, "{other}");
     machine.change("identity.json", |bytes| bytes.fill(b'?'));
     let garbage = machine.open().err().unwrap();
-    assert!(matches!(garbage, OpenError::DamagedIdentity { .. }), "{garbage}");
+    assert_matches!(garbage, OpenError::DamagedIdentity { .. }, "{garbage}");
 }
 
 #[test]
@@ -333,19 +334,19 @@ fn disk15_another_format_version_is_refused() {
         machine.open().err().unwrap()
     };
     let flipped = other("\"format\": 8", "\"format\": 9");
-    assert!(matches!(flipped, OpenError::DamagedIdentity { .. }), "{flipped}");
+    assert_matches!(flipped, OpenError::DamagedIdentity { .. }, "{flipped}");
     let newer = other("\"format\": 9", "\"format\": 12");
-    assert!(matches!(newer, OpenError::NewerFormat { found: 12, known: 11, .. }), "{newer}");
+    assert_matches!(newer, OpenError::NewerFormat { found: 12, known: 11, .. }, "{newer}");
     let older = other("\"format\": 12", "\"format\": 1");
-    assert!(matches!(older, OpenError::OlderFormat { found: 1, known: 11, .. }), "{older}");
+    assert_matches!(older, OpenError::OlderFormat { found: 1, known: 11, .. }, "{older}");
 }
 
 #[test]
 fn proc8_a_missing_data_directory_is_reported_as_lost_data() {
     let error = Machine::blank().open().err().unwrap();
-    assert!(matches!(error, OpenError::MissingData { .. }), "{error}");
+    assert_matches!(error, OpenError::MissingData { .. }, "{error}");
     assert!(error.to_string().contains("new member under a new id"), "{error}");
     let machine = Machine::new();
     machine.at().delete("identity.json");
-    assert!(matches!(machine.open(), Err(OpenError::NoIdentity { .. })));
+    assert_matches!(machine.open(), Err(OpenError::NoIdentity { .. }));
 }

@@ -1,5 +1,6 @@
 //! The log on a real file system.
 
+use std::assert_matches;
 use std::fs;
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::Path;
@@ -76,12 +77,12 @@ fn released_segments_are_removed_from_the_real_directory() {
 fn proc8_a_missing_directory_is_reported_as_lost_data() {
     let place = tempfile::tempdir().unwrap();
     let path = place.path().join("data");
-    assert!(matches!(open(&path), Err(OpenError::MissingData { .. })));
+    assert_matches!(open(&path), Err(OpenError::MissingData { .. }));
     assert!(!path.exists(), "opening must not create the directory");
-    assert!(matches!(DirectoryLock::acquire(&path), Err(LockError::NoDirectory { .. })));
+    assert_matches!(DirectoryLock::acquire(&path), Err(LockError::NoDirectory { .. }));
     Directory::create(&path).unwrap();
     let _lock = DirectoryLock::acquire(&path).unwrap();
-    assert!(matches!(open(&path), Err(OpenError::MissingData { .. })), "a lock file is no data");
+    assert_matches!(open(&path), Err(OpenError::MissingData { .. }), "a lock file is no data");
 }
 
 #[test]
@@ -89,14 +90,14 @@ fn proc10_only_one_process_can_lock_a_directory_for_writing() {
     let place = tempfile::tempdir().unwrap();
     let lock = DirectoryLock::acquire(place.path()).unwrap();
     let second = DirectoryLock::acquire(place.path()).unwrap_err();
-    assert!(matches!(second, LockError::Held { .. }), "{second}");
+    assert_matches!(second, LockError::Held { .. }, "{second}");
     assert!(second.to_string().contains("another process is using"), "{second}");
-    assert!(matches!(DirectoryLock::acquire_to_read(place.path()), Err(LockError::Held { .. })));
+    assert_matches!(DirectoryLock::acquire_to_read(place.path()), Err(LockError::Held { .. }));
     drop(lock);
     let readers: Vec<_> =
         (0..2).map(|_| DirectoryLock::acquire_to_read(place.path()).unwrap()).collect();
     assert!(readers.iter().all(Option::is_some));
-    assert!(matches!(DirectoryLock::acquire(place.path()), Err(LockError::Held { .. })));
+    assert_matches!(DirectoryLock::acquire(place.path()), Err(LockError::Held { .. }));
     drop(readers);
     DirectoryLock::acquire(place.path()).unwrap();
 }
@@ -107,7 +108,7 @@ fn reading_creates_no_lock_file() {
     assert!(DirectoryLock::acquire_to_read(place.path()).unwrap().is_none());
     assert_eq!(fs::read_dir(place.path()).unwrap().count(), 0);
     let missing = DirectoryLock::acquire_to_read(place.path().join("data"));
-    assert!(matches!(missing, Err(LockError::NoDirectory { .. })));
+    assert_matches!(missing, Err(LockError::NoDirectory { .. }));
 }
 
 #[test]

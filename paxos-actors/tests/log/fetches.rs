@@ -1,6 +1,7 @@
 //! Fetching a snapshot from a peer: the received part survives a restart, and only its valid part
 //! is used.
 
+use std::assert_matches;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
@@ -73,10 +74,7 @@ fn clus4_a_fetch_resumes_after_a_restart() {
     }
     // Another peer has the same bytes.
     let mut other = Peer::new(9, 3000, 50);
-    assert!(matches!(
-        other.send(&mut open(&disk).unwrap(), 100).unwrap(),
-        ChunkResult::Complete(_)
-    ));
+    assert_matches!(other.send(&mut open(&disk).unwrap(), 100).unwrap(), ChunkResult::Complete(_));
     let stored = open(&disk).unwrap().newest().unwrap();
     assert_eq!(stored, peer.snapshots.newest().unwrap());
     assert_eq!(names(&disk), ["snapshot-00000000000000000009.snap"], "no other file is left");
@@ -115,7 +113,7 @@ fn crash_at_every_step(peer: &mut Peer, power: bool) -> u64 {
             return resumed;
         }
         if target.stored().is_empty() {
-            assert!(matches!(peer.send(&mut target, u64::MAX).unwrap(), ChunkResult::Complete(_)));
+            assert_matches!(peer.send(&mut target, u64::MAX).unwrap(), ChunkResult::Complete(_));
         }
         assert_eq!(open(&disk).unwrap().newest().unwrap(), peer.snapshots.newest().unwrap());
     }
@@ -147,7 +145,7 @@ fn disk4_a_fetch_does_not_resume_from_damaged_files() {
     let disk = MemoryDisk::new().shared();
     peer.send(&mut open(&disk).unwrap(), 2).unwrap();
     disk.lock().flip(PARTIAL, 1400, 3);
-    assert!(matches!(peer.send(&mut open(&disk).unwrap(), 9).unwrap(), ChunkResult::Complete(_)));
+    assert_matches!(peer.send(&mut open(&disk).unwrap(), 9).unwrap(), ChunkResult::Complete(_));
 }
 
 #[test]
@@ -209,10 +207,10 @@ fn a_snapshot_completed_after_a_failed_sync_survives_a_power_failure() {
         disk.lock().faults.fail_next_sync = true;
         assert!(peer.send(&mut target, u64::MAX).is_err(), "after {chunks} chunks");
         drop(target);
-        assert!(matches!(
+        assert_matches!(
             peer.send(&mut open(&disk).unwrap(), 99).unwrap(),
             ChunkResult::Complete(_)
-        ));
+        );
         cut_power(&disk, chunks);
         let stored = open(&disk).unwrap().newest();
         assert_eq!(stored.unwrap(), peer.snapshots.newest().unwrap(), "after {chunks} chunks");

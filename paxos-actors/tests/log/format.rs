@@ -1,5 +1,7 @@
 //! The bytes on disk, and reading them back.
 
+use std::assert_matches;
+
 use paxos_actors::internal::{FormatError, OpenError};
 use paxos_core::internal::{PeerRun, Record};
 use paxos_core::{FrameworkVersion, NodeId, Slot, Value};
@@ -43,7 +45,7 @@ fn the_identity_file_is_readable_text() {
 fn only_an_empty_directory_is_formatted() {
     let machine = Machine::new();
     let before = machine.bytes("identity.json");
-    assert!(matches!(machine.format(), Err(FormatError::NotEmpty { .. })));
+    assert_matches!(machine.format(), Err(FormatError::NotEmpty { .. }));
     assert_eq!(machine.bytes("identity.json"), before);
 }
 
@@ -138,7 +140,7 @@ fn disk6_the_log_does_not_open_if_any_segment_is_missing() {
         let name = format!("log-{number:010}.seg");
         machine.at().delete(&name);
         let error = machine.open().err().unwrap();
-        assert!(matches!(error, OpenError::MissingSegment { .. }), "{number}: {error}");
+        assert_matches!(error, OpenError::MissingSegment { .. }, "{number}: {error}");
         assert!(error.to_string().contains(&name), "{error}");
     }
 }

@@ -1,5 +1,7 @@
 //! Inspection of an intact log, a log with a torn tail, and a damaged log.
 
+use std::assert_matches;
+
 use paxos_actors::internal::{FrameError, Inspection, MemoryDisk, OpenError, SegmentReport};
 use paxos_core::internal::ClusterId;
 use paxos_core::{NodeId, Slot};
@@ -103,9 +105,9 @@ fn disk15_the_log_of_another_node_is_rejected() {
         Inspection::begin(Box::new(disk.shared()), None, cluster, node).err().unwrap()
     };
     let other = begin(machine.copy(), ClusterId(9), NODE);
-    assert!(matches!(other, OpenError::OtherCluster { .. }), "{other}");
+    assert_matches!(other, OpenError::OtherCluster { .. }, "{other}");
     let other = begin(machine.copy(), CLUSTER, NodeId(2));
-    assert!(matches!(other, OpenError::OtherNode { .. }), "{other}");
+    assert_matches!(other, OpenError::OtherNode { .. }, "{other}");
     let nothing = begin(MemoryDisk::new(), CLUSTER, NODE);
-    assert!(matches!(nothing, OpenError::MissingData { .. }), "{nothing}");
+    assert_matches!(nothing, OpenError::MissingData { .. }, "{nothing}");
 }

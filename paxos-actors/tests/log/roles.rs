@@ -1,6 +1,8 @@
 //! Roles on top of the log, as in a node. Promises, accepted values, ballots and the state must
 //! survive a power failure at any time.
 
+use std::assert_matches;
+
 use paxos_actors::internal::{Log, OpenError};
 use paxos_core::internal::{
     AcceptorOptions, AcceptorReply, LearnerOptions, Operation, Promise, Record, Recovered, Replica,
@@ -73,7 +75,7 @@ fn a3_an_accepted_value_and_its_promise_are_written_atomically() {
     let before = machine.bytes(FIRST);
     let vote =
         ask(&mut acceptor, &mut log, ballot_of(2, 5), accept(ballot_of(2, 5), 1, value("v")));
-    assert!(matches!(vote, Outcome::Answer(_)));
+    assert_matches!(vote, Outcome::Answer(_));
     let after = machine.bytes(FIRST);
     let (mut without, mut with) = (0, 0);
     // The write is torn at every possible byte.
@@ -86,10 +88,7 @@ fn a3_an_accepted_value_and_its_promise_are_written_atomically() {
         let late =
             ask(&mut acceptor, &mut log, ballot_of(1, 1), accept(ballot_of(1, 1), 1, value("u")));
         if recovered.accepted.is_empty() {
-            assert!(
-                matches!(late, Outcome::Answer(_)),
-                "cut at {cut}: node 2 must have no promise"
-            );
+            assert_matches!(late, Outcome::Answer(_), "cut at {cut}: node 2 must have no promise");
             without += 1;
         } else {
             assert_eq!(

@@ -1,5 +1,6 @@
 //! Snapshots on disk: a crash leaves each one complete or absent.
 
+use std::assert_matches;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
@@ -123,7 +124,7 @@ fn d4_chunks_of_two_snapshots_are_never_mixed() {
     // The offset is right, but the chunk belongs to another snapshot: nothing is written.
     assert_eq!(target.write_chunk(newer, 700, &second).unwrap(), ChunkResult::Written(700));
     let rest = source.read_chunk(older, 700, older.bytes).unwrap().unwrap();
-    assert!(matches!(target.write_chunk(older, 700, &rest).unwrap(), ChunkResult::Complete(_)));
+    assert_matches!(target.write_chunk(older, 700, &rest).unwrap(), ChunkResult::Complete(_));
 }
 
 #[test]
@@ -275,5 +276,5 @@ fn a_fetch_starts_over_if_a_power_failure_has_shortened_its_file() {
     assert!(open(&to, 2).unwrap().partial().is_some());
     to.lock().overwrite("fetched.tmp", chunk);
     assert_eq!(open(&to, 2).unwrap().partial(), None);
-    assert!(matches!(copy(&from, &to, |_, _| {}), ChunkResult::Complete(_)));
+    assert_matches!(copy(&from, &to, |_, _| {}), ChunkResult::Complete(_));
 }

@@ -1,5 +1,6 @@
 //! A log of an earlier format gets its key.
 
+use std::assert_matches;
 use std::io::ErrorKind;
 
 use paxos_actors::internal::{Directory, Disk, LogError, LogReaderId, OpenError, format};
@@ -22,7 +23,7 @@ fn only_a_stored_format_10_changes_the_frames() {
     let groups = [1, 2, 3].map(|slot| vec![accepted(slot, 1, "value"), chosen(slot, 1)]);
     log.raise_format(FrameworkVersion::V2).unwrap();
     machine.at().faults.no_space = true;
-    assert!(matches!(log.raise_format(FrameworkVersion::V3), Err(LogError::NoSpace { .. })));
+    assert_matches!(log.raise_format(FrameworkVersion::V3), Err(LogError::NoSpace { .. }));
     machine.at().faults.no_space = false;
     for group in &groups {
         log.append(group).unwrap();
@@ -63,7 +64,7 @@ fn an_identity_from_before_the_switch_does_not_drop_later_votes() {
         assert_eq!(Machine::with(machine.copy()).open().unwrap().1.promised, ballot(7));
         machine.at().overwrite(IDENTITY, old);
         let error = machine.open().err().unwrap();
-        assert!(matches!(error, OpenError::DamagedIdentity { .. } | OpenError::Damaged { .. }));
+        assert_matches!(error, OpenError::DamagedIdentity { .. } | OpenError::Damaged { .. });
     }
 }
 
@@ -74,7 +75,7 @@ fn a_log_that_ends_before_the_switch_is_damaged() {
     log.append(&[promised(7)]).unwrap();
     log.raise_format(FrameworkVersion::V3).unwrap();
     machine.at().overwrite(FIRST, old);
-    assert!(matches!(machine.open(), Err(OpenError::Damaged { .. })));
+    assert_matches!(machine.open(), Err(OpenError::Damaged { .. }));
 }
 
 #[test]
@@ -84,7 +85,7 @@ fn nothing_is_written_while_a_full_disk_leaves_the_switch_uncertain() {
     log.append(&[promised(7)]).unwrap();
     machine.at().fail_next_directory_sync(ErrorKind::StorageFull);
     assert!(log.raise_format(FrameworkVersion::V3).is_err());
-    assert!(matches!(log.append(&[promised(8)]), Err(LogError::GivenUp { .. })));
+    assert_matches!(log.append(&[promised(8)]), Err(LogError::GivenUp { .. }));
     assert_eq!(machine.open().unwrap().1.promised, ballot(7));
 }
 
@@ -99,5 +100,5 @@ fn each_directory_has_its_own_secret() {
     let machine = Machine::blank();
     machine.at().overwrite(IDENTITY, identity);
     machine.at().overwrite(FIRST, segment);
-    assert!(matches!(machine.open(), Err(OpenError::Damaged { offset: 512, .. })));
+    assert_matches!(machine.open(), Err(OpenError::Damaged { offset: 512, .. }));
 }

@@ -1,5 +1,7 @@
 //! Trimming the log and reusing its files, over many segments.
 
+use std::assert_matches;
+
 use paxos_actors::internal::{Disk, Log, LogError, MemoryDisk, OpenError};
 use paxos_core::internal::{Record, Recovered};
 use paxos_core::{Random, Slot};
@@ -164,9 +166,9 @@ fn a10_a_failed_sync_prevents_the_release_of_segments() {
     let (machine, mut log) = trimmed_log();
     let (segments, _) = machine.segments_and_spares();
     machine.at().faults.fail_next_sync = true;
-    assert!(matches!(log.release(), Err(LogError::Sync { .. })));
+    assert_matches!(log.release(), Err(LogError::Sync { .. }));
     assert_eq!(machine.segments_and_spares().0, segments);
-    assert!(matches!(log.append(&[promised(8)]), Err(LogError::GivenUp { .. })));
+    assert_matches!(log.append(&[promised(8)]), Err(LogError::GivenUp { .. }));
     for seed in 0..20 {
         let machine = Machine::with(machine.copy());
         cut_power(&machine.disk, seed);

@@ -1,5 +1,6 @@
 //! The calls that a database gets from its node.
 
+use std::assert_matches;
 use std::fs;
 use std::io::{self, BufRead, Write};
 use std::path::{Path, PathBuf};
@@ -138,7 +139,7 @@ async fn a_database_gets_the_hooks_and_publishes_events() {
     let mut watcher = client.watch(topics, Position::default());
     for note in &notes {
         let watched = watcher.next_as::<String>().await.unwrap();
-        assert!(matches!(&watched, Watched::Event { event, .. } if event == note), "{watched:?}");
+        assert_matches!(&watched, Watched::Event { event, .. } if event == note);
     }
     node.stop().await;
 }

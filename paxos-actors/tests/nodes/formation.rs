@@ -1,5 +1,6 @@
 //! A program founds a cluster on embedded nodes with a list of peers.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
@@ -130,7 +131,7 @@ async fn a_cluster_refuses_clients_and_starts_no_leader_task_until_all_peers_vot
     for node in [&first, &second] {
         node.client().read_index().await.unwrap();
         let client = node.client().with_timeout(Duration::from_millis(300));
-        assert!(matches!(client.execute(&1).await, Err(ClientError::Unavailable(_))));
+        assert_matches!(client.execute(&1).await, Err(ClientError::Unavailable(_)));
         assert!(client.read(&(), ReadLevel::Stale).await.is_err());
         let mut watcher =
             client.watch::<u64>([TopicFilter::Prefix(String::new())], Position::default());

@@ -4,6 +4,7 @@
 #[allow(dead_code, reason = "its main is not called here")]
 mod own_detector;
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -100,7 +101,7 @@ async fn each_leadership_runs_the_task_with_a_higher_number_and_cancels_it() {
     for (node, task) in nodes.into_iter().zip(tasks) {
         node.clone().stop().await;
         task.await.unwrap();
-        assert!(matches!(*node.failed().await, Failure::Stopped));
+        assert_matches!(*node.failed().await, Failure::Stopped);
         assert_eq!(*node.leadership().borrow(), Leadership::default());
         assert_eq!(node.client().execute_as::<Sum>(&1).await, Err(ClientError::Closed));
     }
@@ -111,7 +112,7 @@ async fn a_stopped_aborted_or_dropped_node_frees_its_folder_and_keeps_its_data()
     let cluster = Cluster::init::<Sum>(1);
     let node = spawn(&cluster, 1).await;
     assert_eq!(add(&node.client(), "a").await, 1);
-    assert!(matches!(cluster.builder::<Sum>(1).spawn().await, Err(StartError::Lock(_))));
+    assert_matches!(cluster.builder::<Sum>(1).spawn().await, Err(StartError::Lock(_)));
     node.stop().await;
 
     let node = spawn(&cluster, 1).await;
@@ -136,10 +137,10 @@ async fn a_failure_reaches_every_clone_and_ends_the_waiting_calls() {
     let node = cluster.builder::<Sum>(1).observer(fails).spawn().await.unwrap();
     let mut watcher =
         node.client().watch(vec![TopicFilter::Prefix(String::new())], Position::default());
-    assert!(matches!(*node.clone().failed().await, Failure::Actor(_)));
+    assert_matches!(*node.clone().failed().await, Failure::Actor(_));
     assert_eq!(watcher.next().await, Err(ClientError::Closed));
     node.stop().await;
-    assert!(matches!(*node.failed().await, Failure::Actor(_)));
+    assert_matches!(*node.failed().await, Failure::Actor(_));
     spawn(&cluster, 1).await.stop().await;
 }
 
@@ -264,8 +265,8 @@ async fn mistakes_get_an_error_instead_of_a_panic() {
     let cluster =
         Cluster::init_with::<Sum>(1, |it| it.preset.election.policy = ElectionPolicy::External);
     let spawned = cluster.builder::<Sum>(1).detector(LongestSilence::default()).spawn().await;
-    assert!(matches!(spawned, Err(StartError::TwoDetectors)));
-    assert!(matches!(cluster.builder::<Sum>(2).spawn().await, Err(StartError::NoSuchNode { .. })));
+    assert_matches!(spawned, Err(StartError::TwoDetectors));
+    assert_matches!(cluster.builder::<Sum>(2).spawn().await, Err(StartError::NoSuchNode { .. }));
 }
 
 #[tokio::test]

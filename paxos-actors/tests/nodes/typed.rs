@@ -1,5 +1,6 @@
 //! The client, the handle and the routes that know the types of their service.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -67,7 +68,7 @@ async fn no_client_or_handle_of_another_service_reaches_the_cluster() {
         ClientOf::<Jobs>::from_cluster_file(cluster.path("cluster.toml")).err(),
         ClientOf::<Jobs>::new(any.clone()).unwrap().execute(&Command::Add).await.err(),
     ] {
-        assert!(matches!(error, Some(ClientError::OtherService { .. })), "{error:?}");
+        assert_matches!(error, Some(ClientError::OtherService { .. }));
     }
     let unchecked = Client::new(any.clone()).unwrap().typed::<Jobs>();
     assert!(unchecked.unwrap_err().to_string().contains("`ClientOf::new`"));
@@ -78,7 +79,7 @@ async fn no_client_or_handle_of_another_service_reaches_the_cluster() {
 #[tokio::test]
 async fn only_the_client_of_a_node_in_the_process_takes_another_identity() {
     let (_cluster, node, client) = start().await;
-    assert!(matches!(client.with_identity("user/ada"), Err(ClientError::Configuration(_))));
+    assert_matches!(client.with_identity("user/ada"), Err(ClientError::Configuration(_)));
     // Each identity has its own keys.
     for (identity, sum) in [("user/ada", 1), ("user/bob", 2), ("user/ada", 1)] {
         let user = node.client().with_identity(identity).unwrap();
@@ -146,7 +147,7 @@ async fn a_stream_reports_missing_events_and_continues() {
     let node = cluster.builder::<Sum>(1).spawn_typed().await.unwrap();
     assert_eq!(client.execute(&1).await, Ok(2));
     let mut events = client.watch::<u64>(sums(), Position::default());
-    assert!(matches!(next(&mut events).await, Some(Err(WatchError::Lagged { .. }))));
+    assert_matches!(next(&mut events).await, Some(Err(WatchError::Lagged { .. })));
     assert_eq!(next(&mut events).await.unwrap().unwrap().event, 2);
     node.stop().await;
 }

@@ -203,6 +203,8 @@ impl Quorums {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     fn nodes(n: u64) -> Vec<NodeId> {
@@ -243,9 +245,9 @@ mod tests {
     fn quorums_that_do_not_intersect_are_rejected() {
         assert_eq!(Quorums::majority([]), Err(QuorumsError::Empty));
         assert!(Quorums::flexible(nodes(4), 2, 3).is_ok());
-        assert!(matches!(Quorums::flexible(nodes(4), 2, 2), Err(QuorumsError::Disjoint { .. })));
-        assert!(matches!(Quorums::flexible(nodes(3), 4, 1), Err(QuorumsError::Unreachable { .. })));
-        assert!(matches!(Quorums::flexible(nodes(3), 0, 3), Err(QuorumsError::Unreachable { .. })));
+        assert_matches!(Quorums::flexible(nodes(4), 2, 2), Err(QuorumsError::Disjoint { .. }));
+        assert_matches!(Quorums::flexible(nodes(3), 4, 1), Err(QuorumsError::Unreachable { .. }));
+        assert_matches!(Quorums::flexible(nodes(3), 0, 3), Err(QuorumsError::Unreachable { .. }));
     }
 
     #[test]

@@ -395,6 +395,8 @@ impl<'de> Deserialize<'de> for Sessions {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     const ADA: &str = "client/ada";
@@ -514,7 +516,7 @@ mod tests {
         let at = |seconds: u64| Time(seconds * 1_000_000);
         let first = sessions.open(at(0), ADA);
         let second = sessions.open(at(1), ADA);
-        assert!(matches!(sessions.admit(at(5), first, ADA, 1, b"a"), Ok(Admission::Run { .. })));
+        assert_matches!(sessions.admit(at(5), first, ADA, 1, b"a"), Ok(Admission::Run { .. }));
         assert_eq!(sessions.next_deadline(idle), Some(at(11)));
         assert_eq!(sessions.expire(at(10), idle), []);
         assert_eq!(sessions.len(), 2, "each was used within the last 10 seconds");

@@ -1,5 +1,7 @@
 //! Snapshot transfers between nodes that export their databases on demand.
 
+use std::assert_matches;
+
 use paxos_core::internal::{Manifest, SnapshotMessage, SnapshotSync, SnapshotSyncOptions};
 use paxos_core::{Effect, Envelope, Input, LocalMessage, Message, NodeId, Role, Slot, Time};
 
@@ -98,7 +100,7 @@ fn the_chunks_of_an_export_grow_with_the_bandwidth_up_to_a_limit() {
         let snapshots = vec![Manifest { bytes: 1 << 30, ..EXPORT }];
         local(&mut sender, 0, LocalMessage::SnapshotsStored { snapshots });
         let answer = deliver(offer(&mut node(3, Vec::new()), 1), &mut sender, 0);
-        assert!(matches!(answer[..], [Effect::ReadChunk { bytes, .. }] if bytes == expected));
+        assert_matches!(answer[..], [Effect::ReadChunk { bytes, .. }] if bytes == expected);
     }
 }
 

@@ -1,5 +1,6 @@
 //! An acceptor that has granted a lease.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use paxos_core::internal::{AcceptorOptions, AcceptorReply, Recovered, RoundId, Unsynced};
@@ -24,7 +25,7 @@ fn blocking_acceptor(grants: &[Time]) -> Acceptor {
     for (round, now) in (1..).zip(grants) {
         let confirm = AcceptorMessage::Confirm { ballot: HOLDER, round };
         let reply = acceptor.step(*now, HOLDER.node, confirm);
-        assert!(matches!(reply, AcceptorReply::Now(Unsynced::Confirmed { granted: true, .. })));
+        assert_matches!(reply, AcceptorReply::Now(Unsynced::Confirmed { granted: true, .. }));
     }
     let prepare = AcceptorMessage::Prepare { ballot: RIVAL, first: Slot::FIRST, given_up: None };
     let reply = acceptor.step(*grants.last().unwrap(), RIVAL.node, prepare);
@@ -50,7 +51,7 @@ fn a_blocked_campaign_gets_its_answer_only_when_the_lease_has_expired() {
     assert_eq!(effects, []);
     acceptor.handle(Time(300_001), Input::Timeout, &mut effects);
     let nack = Message::Proposer(ProposerMessage::Nack { ballot: RIVAL, promised });
-    assert!(matches!(&effects[..], [Effect::Send(sent)] if sent.message == nack), "{effects:?}");
+    assert_matches!(&effects[..], [Effect::Send(sent)] if sent.message == nack, "{effects:?}");
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! A command runs at most once, however late a copy of it is chosen.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use paxos_core::internal::{
@@ -164,7 +165,7 @@ fn a_copy_in_a_session_that_has_expired_or_was_evicted_admits_that_it_may_have_r
         log.operate((6, 1), add.clone());
         end(&mut log);
         let outcome = log.operate((5, 0), add);
-        assert!(matches!(&outcome, Outcome::Rejected(why) if why.may_have_run()), "{outcome:?}");
+        assert_matches!(&outcome, Outcome::Rejected(why) if why.may_have_run());
         assert_eq!(log.sum(), 1);
     }
 }

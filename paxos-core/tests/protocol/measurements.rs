@@ -1,5 +1,6 @@
 //! What single roles do with the measurements of their links.
 
+use std::assert_matches;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -187,7 +188,7 @@ fn a_far_learner_gets_and_keeps_more_values_than_its_window() {
     let fill = LearnerMessage::Fill { first: Slot(1), chosen, end: Slot(2001), snapshot: None };
     learner.receive(2, Message::Learner(fill.clone()));
     let answer = learner.receive(3, Message::Learner(LearnerMessage::Fetch { first: Slot(1) }));
-    assert!(matches!(&answer[..], [Effect::Send(sent)] if sent.message == Message::Learner(fill)));
+    assert_matches!(&answer[..], [Effect::Send(sent)] if sent.message == Message::Learner(fill));
 }
 
 #[test]
@@ -210,6 +211,6 @@ fn chunks_follow_the_window_of_a_far_link() {
         sync.receive(1, Message::Local(LocalMessage::SnapshotsStored { snapshots }));
         let fetch = SnapshotMessage::FetchChunk { end: Slot(9), offset: 0 };
         let read = sync.receive(2, Message::Snapshot(fetch));
-        assert!(matches!(read[..], [Effect::ReadChunk { bytes, .. }] if bytes == chunk << 10));
+        assert_matches!(read[..], [Effect::ReadChunk { bytes, .. }] if bytes == chunk << 10);
     }
 }

@@ -1,5 +1,7 @@
 //! Checks quorum systems exhaustively: every pair of quorums of up to seven nodes.
 
+use std::assert_matches;
+
 use crate::repetitions::short_or_full;
 use std::collections::BTreeMap;
 
@@ -80,5 +82,5 @@ fn s19_thresholds_based_on_an_old_total_weight_are_rejected() {
     // 51 was a majority of an old total weight of 100. Of 166, two disjoint sets reach it.
     let grown: BTreeMap<_, _> = [(NodeId(1), 83), (NodeId(2), 83), (NodeId(3), 0)].into();
     let rejected = Quorums::weighted(grown, 51, 51);
-    assert!(matches!(rejected, Err(QuorumsError::Disjoint { total: 166, .. })), "{rejected:?}");
+    assert_matches!(rejected, Err(QuorumsError::Disjoint { total: 166, .. }));
 }

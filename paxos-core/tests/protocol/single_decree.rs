@@ -1,6 +1,8 @@
 //! Paxos for one value, message by message, with acceptors, a proposer and a learner but no driver,
 //! disk or clock. A good introduction to the protocol.
 
+use std::assert_matches;
+
 use paxos_core::internal::AcceptorReply;
 use paxos_core::{
     Acceptor, AcceptorMessage, Ballot, Configurations, Effect, Envelope, Input, Learner,
@@ -78,7 +80,7 @@ fn one_value_is_chosen() {
         Effect::Apply { slot: Slot(1), value } => Some(value),
         _ => None,
     });
-    assert!(matches!(applied, Some(Value::Commands(batch)) if batch.bytes == b"x"[..]));
+    assert_matches!(applied, Some(Value::Commands(batch)) if batch.bytes == b"x"[..]);
 
     // A later proposer learns x from the promise and must propose it again.
     let ballot = Ballot { round: 2, node: NodeId(3), incarnation: 1 };

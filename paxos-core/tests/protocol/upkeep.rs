@@ -1,5 +1,6 @@
 //! The duties of a node beside the protocol.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use paxos_core::internal::{
@@ -107,7 +108,7 @@ fn proposals(effects: &[UpkeepEffect]) -> Vec<(u64, Proposal)> {
 #[test]
 fn the_gateway_learns_of_a_leadership_after_its_announcement() {
     let (_, effects) = Leader::elect();
-    assert!(matches!(effects.last(), Some(UpkeepEffect::Leader(_))), "{effects:?}");
+    assert_matches!(effects.last(), Some(UpkeepEffect::Leader(_)), "{effects:?}");
     assert_eq!(proposals(&effects).len(), 2, "the announcement, and the switch of a new cluster");
 }
 

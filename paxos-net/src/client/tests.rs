@@ -1,5 +1,6 @@
 //! Tests of a connection that need access to private items.
 
+use std::assert_matches;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -239,7 +240,7 @@ async fn a_client_that_is_closed_during_a_first_attempt_reports_an_unknown_outco
         client.close_now();
     };
     let (result, ()) = tokio::join!(client.execute_in(SessionId(1), 2, Bytes::new()), close);
-    assert!(matches!(result, Err(ClientError::Unknown { sequence: 2, .. })), "{result:?}");
+    assert_matches!(result, Err(ClientError::Unknown { sequence: 2, .. }));
 }
 
 #[tokio::test]
@@ -253,7 +254,7 @@ async fn a_call_that_a_live_node_never_answers_ends_at_its_deadline() {
     // In a task of its own, the timer of this test cannot wake the call.
     let call = tokio::spawn(async move { hasty.execute_in(SessionId(1), 2, Bytes::new()).await });
     let result = tokio::time::timeout(client.timeout(), call).await.unwrap().unwrap();
-    assert!(matches!(result, Err(ClientError::Unknown { sequence: 2, .. })), "{result:?}");
+    assert_matches!(result, Err(ClientError::Unknown { sequence: 2, .. }));
 }
 
 #[tokio::test]

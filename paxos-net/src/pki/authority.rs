@@ -432,6 +432,8 @@ fn params(validity: Validity) -> Result<CertificateParams, rcgen::Error> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
     use std::fs;
     use std::os::unix::fs::PermissionsExt;
@@ -516,6 +518,6 @@ mod tests {
         let root = tempfile::tempdir().unwrap();
         let authority = Authority::create(CLUSTER).unwrap();
         authority.save(root.path()).unwrap();
-        assert!(matches!(authority.save(root.path()), Err(CertsError::Exists { .. })));
+        assert_matches!(authority.save(root.path()), Err(CertsError::Exists { .. }));
     }
 }

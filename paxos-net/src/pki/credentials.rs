@@ -440,6 +440,8 @@ pub fn ring_provider() -> CryptoProvider {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
     use std::os::unix::fs::{MetadataExt, PermissionsExt};
     use std::time::Duration;
@@ -515,7 +517,7 @@ mod tests {
                 continue;
             }
             let error = Credentials::load(folder.path()).unwrap_err();
-            assert!(matches!(error, CredentialsError::Exposed { .. }), "{error}");
+            assert_matches!(error, CredentialsError::Exposed { .. }, "{error}");
             assert!(error.to_string().contains("key.pem"), "{error}");
         }
     }
@@ -568,7 +570,7 @@ mod tests {
         let two = folder_of(&Identity::peer(CLUSTER, NodeId(2)));
         fs::copy(two.path().join(KEY_FILE), one.path().join(KEY_FILE)).unwrap();
         let error = Credentials::load(one.path()).unwrap_err();
-        assert!(matches!(error, CredentialsError::KeyMismatch { .. }), "{error}");
+        assert_matches!(error, CredentialsError::KeyMismatch { .. }, "{error}");
     }
 
     #[test]

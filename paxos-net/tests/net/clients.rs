@@ -1,5 +1,6 @@
 //! The client library against nodes with a stub instead of a state machine and a log.
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -137,7 +138,7 @@ async fn statuses_include_unreachable_nodes() {
     assert_eq!(statuses[&NodeId(1)].as_ref().unwrap().node, NodeId(1));
     assert_eq!(statuses[&NodeId(2)].as_ref().unwrap().node, NodeId(2));
     let gone = statuses[&NodeId(3)].as_ref().unwrap_err();
-    assert!(matches!(gone, ClientError::Unreachable { .. }), "{gone}");
+    assert_matches!(gone, ClientError::Unreachable { .. }, "{gone}");
 }
 
 #[tokio::test]
@@ -219,7 +220,7 @@ async fn d14_a_call_ends_at_its_deadline_and_an_unknown_outcome_names_the_reques
     stub.set_behavior(Behavior::Hold);
     let impatient = world.impatient_client(&endpoint, Duration::from_secs(3));
     let error = impatient.execute_in(session, 1, encoded(&5u64)).await.unwrap_err();
-    assert!(matches!(error, ClientError::Unknown { sequence: 1, .. }), "{error}");
+    assert_matches!(error, ClientError::Unknown { sequence: 1, .. }, "{error}");
     assert!(error.to_string().contains(&format!("request id {session}:1")), "{error}");
     assert!(!error.certainly_not_applied());
     stub.set_behavior(Behavior::Answer);
@@ -264,7 +265,7 @@ async fn an_expired_session_is_replaced_only_for_a_new_command() {
     let other = world.client(&[(1, &endpoint)]);
     let expired = other.execute_in(SessionId(77), 1, encoded(&1u64)).await;
     // With a request id chosen by the caller, the command may have run before the session expired.
-    assert!(matches!(expired, Err(ClientError::Unknown { sequence: 1, .. })), "{expired:?}");
+    assert_matches!(expired, Err(ClientError::Unknown { sequence: 1, .. }));
     stub.expire_sessions();
     assert_eq!(client.execute_as::<Sum>(&1).await, Ok(2));
 }
@@ -275,7 +276,7 @@ async fn too_large_and_invalid_commands_are_refused() {
     let client = world.client(&[(1, &endpoint)]);
     let too_large = vec![0u8; paxos_core::service::batch::COMMAND_MAX + 1].into();
     let error = client.execute(too_large).await.unwrap_err();
-    assert!(matches!(error, ClientError::TooLarge { .. }), "{error}");
+    assert_matches!(error, ClientError::TooLarge { .. }, "{error}");
     let error = client.execute(bytes::Bytes::new()).await.unwrap_err();
     assert_eq!(error, ClientError::Rejected(Rejection::NotACommand));
     assert_eq!(client.execute_as::<Sum>(&1).await, Ok(1), "the session still works");
@@ -370,7 +371,7 @@ async fn an_answer_above_the_limit_becomes_an_error() {
     let (caller, id) = stub.first_held().await;
     send_answer(&caller, id, paxos_core::internal::RESULT_MAX + 1);
     let error = query.await.unwrap().unwrap_err();
-    assert!(matches!(error, ClientError::TooLarge { .. }), "{error}");
+    assert_matches!(error, ClientError::TooLarge { .. }, "{error}");
     assert_eq!(ClientError::from(Refused::Busy), ClientError::Busy);
 }
 

@@ -1,5 +1,7 @@
 //! Connections that are refused, and the reasons that the other side receives.
 
+use std::assert_matches;
+
 use paxos_core::{Message, NodeId, Random};
 use paxos_net::internal::{Authority, BindError, Endpoint, Identity, VERSION};
 use paxos_net::{Client, ClientError, Credentials};
@@ -10,7 +12,7 @@ use crate::support::{
 };
 
 fn certificate_error(error: &ClientError) -> String {
-    assert!(matches!(error, ClientError::Certificate(_)), "{error}");
+    assert_matches!(error, ClientError::Certificate(_), "{error}");
     assert!(error.certainly_not_applied());
     error.to_string()
 }
@@ -102,7 +104,7 @@ async fn sec6_the_second_undecodable_frame_of_a_peer_closes_its_connection() {
         br#"{"Acceptor":{"Confirm":{"ballot":{"round":1,"node":2,"incarnation":1},"round":1}}}"#;
     lane.write_all(&raw::frame(valid)).await.unwrap();
     until("the valid message arrives", || stub.messages.lock().len() == 1).await;
-    assert!(matches!(stub.messages.lock()[0], (NodeId(2), Message::Acceptor(_))));
+    assert_matches!(stub.messages.lock()[0], (NodeId(2), Message::Acceptor(_)));
     // A peer cannot send messages that are local to a node.
     lane.write_all(&raw::frame(br#"{"Inside":{"Read":{"ticket":1}}}"#)).await.unwrap();
     let reason = connection.closed().await.to_string();
@@ -205,7 +207,7 @@ async fn an_endpoint_refuses_the_certificate_of_another_node() {
     let mut config = world.config(&Stub::new(1));
     config.node = NodeId(2);
     let error = Endpoint::bind(config).err().unwrap();
-    assert!(matches!(error, BindError::WrongIdentity { .. }), "{error}");
+    assert_matches!(error, BindError::WrongIdentity { .. }, "{error}");
     assert!(error.to_string().contains("peer/1"), "{error}");
 }
 
@@ -239,7 +241,7 @@ async fn sec8_handshakes_above_the_limit_are_refused_and_counted() {
         .status(NodeId(1))
         .await
         .unwrap_err();
-    assert!(matches!(error, ClientError::Unreachable { .. }), "{error}");
+    assert_matches!(error, ClientError::Unreachable { .. }, "{error}");
     assert!(endpoint.report().handshakes_refused > 0);
 }
 

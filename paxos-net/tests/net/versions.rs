@@ -1,5 +1,6 @@
 //! Connections between programs of different releases.
 
+use std::assert_matches;
 use std::sync::Arc;
 
 use paxos_core::internal::{
@@ -97,7 +98,7 @@ async fn a_peer_is_accepted_or_learns_its_release_and_the_remedy() {
         let mut peer = Program::connect(Protocol::Peer, Codec::Binary, hello).await;
         peer.send.finish().ok();
         if version >= VERSION {
-            assert!(matches!(peer.read().await, HelloAnswer::Welcome { .. }));
+            assert_matches!(peer.read().await, HelloAnswer::Welcome { .. });
         } else {
             let reason = peer.connection.closed().await.to_string();
             assert!(reason.contains("release 0.3.0") && reason.contains("stop all"), "{reason}");
@@ -289,5 +290,5 @@ async fn a_client_says_that_a_node_of_the_first_release_needs_a_migration() {
         connection
     };
     let (status, _connection) = tokio::join!(client.status(NodeId(1)), answer);
-    assert!(matches!(&status, Err(ClientError::Configuration(why)) if why.contains("migrate")));
+    assert_matches!(&status, Err(ClientError::Configuration(why)) if why.contains("migrate"));
 }

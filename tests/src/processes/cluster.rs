@@ -1,5 +1,6 @@
 //! A cluster whose nodes are child processes, created and started with the documented commands.
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::fs;
 use std::ops::RangeInclusive;
@@ -529,7 +530,7 @@ impl Cluster {
     pub fn transfer_leadership(&self, successor: u64) {
         until("the successor leads", || {
             let output = self.run_as_admin(&["leader", "transfer", &successor.to_string()]);
-            assert!(matches!(output.code, Some(0 | 75)), "{output:?}");
+            assert_matches!(output.code, Some(0 | 75), "{output:?}");
             (self.leader() == successor).then_some(())
         });
     }

@@ -1,5 +1,6 @@
 //! Nodes with their state in a database.
 
+use std::assert_matches;
 use std::fs;
 use std::os::unix::fs::symlink;
 use std::path::PathBuf;
@@ -312,7 +313,7 @@ async fn an_io_error_stops_only_its_node_and_no_client_sees_it() {
     faults.fails.store(true, Ordering::Relaxed);
     assert_eq!(incr(&cluster, "3", "hits"), 4);
     let failure = node.failed().await;
-    assert!(matches!(*failure, Failure::Database(DatabaseError::Io { .. })), "{failure}");
+    assert_matches!(*failure, Failure::Database(DatabaseError::Io { .. }), "{failure}");
     node.stop().await;
     cluster.start(1);
     await_hits(&cluster, 1, 4);

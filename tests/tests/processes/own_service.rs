@@ -1,5 +1,7 @@
 //! What an operator sees if a user's service has a fault, and the way back.
 
+use std::assert_matches;
+
 use paxos_app::internal::free_addresses;
 use paxos_tests::processes::cluster::path_text;
 use paxos_tests::processes::output::run_app;
@@ -94,7 +96,7 @@ fn a_panic_on_the_snapshot_thread_stops_the_node_and_ends_snapshot_now() {
     let line = ["snapshot", "now", "--node", "3", "--identity", path_text(&admin)];
     until("the node stops", || {
         let output = cluster.run(&[&line[..], &["--timeout", "1s"]].concat());
-        assert!(matches!(output.code, Some(69 | 75)), "{output:?}");
+        assert_matches!(output.code, Some(69 | 75), "{output:?}");
         cluster.node(3).has_exited().then_some(())
     });
     cluster.take(3).wait().assert_error(70, &["a job is null", "snapshot store"]);

@@ -1,5 +1,6 @@
 //! A program of release 0.4.0 restarts its embedded node itself, so it needs each failure.
 
+use std::assert_matches;
 use std::error::Error;
 use std::path::Path;
 use std::time::Duration;
@@ -64,7 +65,7 @@ async fn a_loop_of_the_program_restarts_embedded_nodes_until_they_drop_a_command
     let calls = async {
         assert_eq!(client.execute(&2).await.unwrap(), 2);
         let dropped = client.execute(&3).await;
-        assert!(matches!(dropped, Err(ClientError::Dropped)), "{dropped:?}");
+        assert_matches!(dropped, Err(ClientError::Dropped));
         assert_eq!(client.execute(&4).await.unwrap(), 6);
     };
     let node = |id| keep_running::<EvenSum>(&file, NodeId(id));

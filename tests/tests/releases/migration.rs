@@ -1,5 +1,6 @@
 //! The migration of data directories, without running nodes.
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::fs;
 
@@ -121,9 +122,9 @@ fn the_program_of_another_service_changes_nothing() {
     let migration = |node| Migration::new(cluster.path("cluster.toml"), node);
     let error =
         migration(NodeId(1)).allow_foreign_commands(true).run::<CounterService>().unwrap_err();
-    assert!(matches!(error, MigrationError::State { .. }), "{error}");
+    assert_matches!(error, MigrationError::State { .. }, "{error}");
     let error = migration(WITNESS).run::<ChatService>().unwrap_err();
-    assert!(matches!(error, MigrationError::ForeignCommands { .. }), "{error}");
+    assert_matches!(error, MigrationError::ForeignCommands { .. }, "{error}");
 
     assert!(migration(NodeId(1)).run::<LockServiceV2>().unwrap().kept.is_some());
     assert!(
@@ -135,7 +136,7 @@ fn the_program_of_another_service_changes_nothing() {
             .is_some()
     );
     let error = migration(WITNESS).run::<LockServiceV2>().unwrap_err();
-    assert!(matches!(error, MigrationError::OtherService { .. }), "{error}");
+    assert_matches!(error, MigrationError::OtherService { .. }, "{error}");
 }
 
 #[test]

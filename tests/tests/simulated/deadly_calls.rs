@@ -3,6 +3,7 @@
 //! No service can end a virtual node. So the calls here are large enough to be recognised on the
 //! network, and a fault strikes the node that they are sent to.
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::pin::pin;
@@ -222,7 +223,7 @@ fn a_relayed_query_stops_after_two_deaths() {
         let local = cluster.local_client(NodeId(1)).unwrap();
         let mut striker = Striker::new(cluster);
         let result = striker.run(&[Fault::Death; 10], query(&local)).await;
-        assert!(matches!(result, Err(ClientError::Suspected { .. })), "{result:?}");
+        assert_matches!(result, Err(ClientError::Suspected { .. }));
         assert_eq!(striker.struck.len(), 2);
     });
 }
@@ -338,7 +339,7 @@ fn deaths_during_a_hold_are_not_blamed_on_a_call() {
 #[test]
 fn a_timeout_during_a_hold_is_no_verdict() {
     let error = query_during_a_hold(3000 * MS).unwrap_err();
-    assert!(matches!(error, ClientError::Unreachable { .. }), "{error}");
+    assert_matches!(error, ClientError::Unreachable { .. }, "{error}");
     assert!(error.to_string().contains("not known yet"), "{error}");
 }
 

@@ -1,5 +1,6 @@
 //! The client library on long, slow and broken links, in virtual time.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use paxos_core::{
@@ -112,7 +113,7 @@ async fn repeat_after_15_seconds(
 fn cli13_a_client_repeats_a_command_only_within_the_lifetime_of_its_key() {
     three_nodes(2 * MS, async |cluster| {
         let (result, runs) = repeat_after_15_seconds(cluster, 10_000 * MS).await;
-        assert!(matches!(result, Err(ClientError::KeyedOutcomeUnknown(_))), "{result:?}");
+        assert_matches!(result, Err(ClientError::KeyedOutcomeUnknown(_)));
         assert_eq!(runs, 1);
     });
     three_nodes(200 * MS, async |cluster| {
@@ -134,7 +135,7 @@ fn a_timeout_that_is_too_short_for_the_distance_gives_a_temporary_error() {
         client_at(cluster, 0, LinkProfile::of(300 * MS));
         let client = cluster.client_with_timeout(0, None, 500 * MS).unwrap();
         let error = client.members().await.unwrap_err();
-        assert!(matches!(error, ClientError::Unreachable { total: 3, .. }), "{error}");
+        assert_matches!(error, ClientError::Unreachable { total: 3, .. }, "{error}");
     });
 }
 
@@ -161,7 +162,7 @@ fn the_poll_of_a_distant_watcher_ends_with_an_answer() {
         let start = Position::start_of(client.read_index().await.unwrap());
         let mut watcher = client.watch(vec![TopicFilter::Exact("quiet".into())], start);
         let watched = timeout(20_000 * MS, watcher.next()).await;
-        assert!(matches!(watched, Ok(Ok(Watched::Idle { .. }))), "{watched:?}");
+        assert_matches!(watched, Ok(Ok(Watched::Idle { .. })));
     });
 }
 

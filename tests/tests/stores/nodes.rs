@@ -1,5 +1,6 @@
 //! What a node does for a database with readers and syncs of its own.
 
+use std::assert_matches;
 use std::io::{self, BufRead, Write};
 use std::path::Path;
 use std::sync::Arc;
@@ -195,10 +196,7 @@ async fn a_query_is_refused_at_its_time_limit() {
     let (_cluster, node, client) =
         start(&Arc::new(Probe { has_short_limit: true, ..Probe::default() })).await;
     let answer = get(client, SLOW, ReadLevel::Linearizable).await;
-    assert!(
-        matches!(&answer, Err(ClientError::RefusedByService(it)) if it.contains("time limit")),
-        "{answer:?}"
-    );
+    assert_matches!(&answer, Err(ClientError::RefusedByService(it)) if it.contains("time limit"));
     node.stop().await;
 }
 

@@ -1,5 +1,6 @@
 //! Migrations, hooks and handled errors of a service on SQLite.
 
+use std::assert_matches;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
@@ -131,7 +132,7 @@ fn on_slow_links_no_query_precedes_a_migration_and_a_lagging_node_imports_it() {
             second.execute_as::<Service>(&vec![count.to_string()]).await.unwrap();
             let refused =
                 second.execute_as::<Service>(&texts(&["lost", "COMMIT TRANSACTION"])).await;
-            assert!(matches!(refused, Err(ClientError::RefusedByService(_))), "{refused:?}");
+            assert_matches!(refused, Err(ClientError::RefusedByService(_)));
             let read = second.query_as::<Service>(&loud, ReadLevel::Linearizable).await.unwrap();
             assert_eq!(read.answer.len(), count);
         }
@@ -251,6 +252,6 @@ async fn a_cluster_that_is_founded_on_waiting_hosts_calls_on_restore_once() {
     founded.unwrap();
     let node = node.unwrap().with_timeout(Duration::from_secs(60));
     let calls = node.client().query(&()).await.unwrap();
-    assert!(matches!(calls[..], [first] if first > 1_000_000_000_000_000), "{calls:?}");
+    assert_matches!(calls[..], [first] if first > 1_000_000_000_000_000, "{calls:?}");
     node.stop().await;
 }

@@ -72,6 +72,8 @@ impl RenewalSchedule {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     const START: Time = Time(7_000_000);
@@ -115,11 +117,12 @@ mod tests {
             let mut schedule = RenewalSchedule::new(times, START);
             let RenewalStep::Wait(wait) = schedule.next_step(START) else { panic!("{times:?}") };
             let now = START.after(wait);
-            assert!(matches!(schedule.next_step(now), RenewalStep::Renew(_)), "{times:?}");
+            assert_matches!(schedule.next_step(now), RenewalStep::Renew(_), "{times:?}");
             schedule.failed(now);
             let RenewalStep::Wait(wait) = schedule.next_step(now) else { panic!("{times:?}") };
-            assert!(
-                matches!(schedule.next_step(now.after(wait)), RenewalStep::Renew(_)),
+            assert_matches!(
+                schedule.next_step(now.after(wait)),
+                RenewalStep::Renew(_),
                 "{times:?}"
             );
         }

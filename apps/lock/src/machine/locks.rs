@@ -353,6 +353,8 @@ impl LockTable {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use paxos_actors::service::{SessionId, Slot};
 
     use super::*;
@@ -388,7 +390,7 @@ mod tests {
         assert_eq!(held(&mut locks, "one more"), Token(4));
         assert!(locks.get("first").is_none());
         let full = locks.acquire(&context, "first", LockSession(1), LockMode::Exclusive, true);
-        assert!(matches!(full, Err(LockServiceError::TooManyLocks)));
+        assert_matches!(full, Err(LockServiceError::TooManyLocks));
         locks.end_grant("7", LockSession(1));
         locks.grant_next(&context, "7");
         assert_eq!(held(&mut locks, "first"), Token(4));

@@ -1,5 +1,6 @@
 //! Tests of the request table, which pass it one input at a time.
 
+use std::assert_matches;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -191,7 +192,7 @@ fn commands_are_batched_only_while_the_window_is_full() {
     let outcome = Outcome::Replied(Bytes::from_static(b"r"));
     table.applied(Time(1), applied(first, vec![outcome.clone()]), Slot(1));
     let actions = table.actions();
-    assert!(matches!(&actions[0], GatewayAction::Reply(_, ClientResponse { id: 1, .. })));
+    assert_matches!(&actions[0], GatewayAction::Reply(_, ClientResponse { id: 1, .. }));
     let GatewayAction::Send(LocalMessage::Propose { proposal: rest, .. }) = &actions[1] else {
         panic!("the others are proposed together")
     };
@@ -202,11 +203,11 @@ fn commands_are_batched_only_while_the_window_is_full() {
 fn after_a_batch_of_several_commands_the_next_one_waits_for_further_ones() {
     let mut table = table_led_by(ME);
     table.requests(Time(0), caller(), vec![run(1, 1000), run(2, 1000)]);
-    assert!(matches!(batches(&mut table)[..], [(_, 2)]));
+    assert_matches!(batches(&mut table)[..], [(_, 2)]);
     table.requests(Time(1), caller(), vec![run(3, 1000)]);
     assert!(table.actions().is_empty());
     table.requests(Time(2), caller(), vec![run(4, 1000)]);
-    assert!(matches!(batches_after_turns(&mut table, Time(2))[..], [(_, 2)]));
+    assert_matches!(batches_after_turns(&mut table, Time(2))[..], [(_, 2)]);
 }
 
 #[test]
@@ -313,9 +314,9 @@ fn a_blocked_node_relays_its_proposed_commands_to_the_next_leader() {
     assert!(table.actions().is_empty(), "no other node leads yet");
     table.on_effect(Time(2), led_by(Some(OTHER)));
     table.tick(Time(2));
-    assert!(matches!(table.actions()[..], [GatewayAction::Relay(OTHER, _)]));
+    assert_matches!(table.actions()[..], [GatewayAction::Relay(OTHER, _)]);
     table.tick(Time(2_000_000));
-    assert!(matches!(answers(&mut table)[..], [(1, Response::Unknown { .. })]));
+    assert_matches!(answers(&mut table)[..], [(1, Response::Unknown { .. })]);
 }
 
 #[test]
@@ -464,7 +465,7 @@ fn a_command_that_an_earlier_leader_may_have_logged_is_never_refused() {
         let last = again[again.len() - 1];
         table.relayed(Time(at), NodeId(3), relayed_reply(last, Response::Refused(refusal.clone())));
         let answers = answers(&mut table);
-        assert!(matches!(answers[..], [(1, Response::Unknown { .. })]), "{refusal}: {answers:?}");
+        assert_matches!(answers[..], [(1, Response::Unknown { .. })], "{refusal}: {answers:?}");
     }
 }
 
@@ -658,7 +659,7 @@ fn d13_a_proposed_command_is_never_refused() {
     table.on_effect(Time(1), led_by(None));
     assert!(answers(&mut table).is_empty(), "the outcome is open");
     table.tick(Time(1_000_000));
-    assert!(matches!(answers(&mut table)[..], [(1, Response::Unknown { .. })]));
+    assert_matches!(answers(&mut table)[..], [(1, Response::Unknown { .. })]);
     // The command is chosen later, which does not contradict the answer.
     let outcome = Outcome::Replied(Bytes::from_static(b"r"));
     table.applied(Time(1_000_001), applied(ticket, vec![outcome.clone()]), Slot(7));
@@ -681,7 +682,7 @@ fn d13_a_proposed_command_is_never_refused() {
     assert!(answers(&mut table).is_empty(), "it waits for the next leader");
     table.tick(Time(1_000_000));
     let answers = answers(&mut table);
-    assert!(matches!(answers[..], [(1, Response::Refused(Refused::Unavailable(_)))]));
+    assert_matches!(answers[..], [(1, Response::Refused(Refused::Unavailable(_)))]);
 }
 
 #[test]
@@ -695,7 +696,7 @@ fn an_overtaken_copy_has_an_unknown_outcome() {
     let origin = Origin { node: ME, incarnation: 1, number: ticket };
     let outcomes = vec![Outcome::Rejected(Rejection::Overtaken)];
     table.applied(Time(1), vec![AppliedBatch { origin, outcomes }], Slot(2));
-    assert!(matches!(answers(&mut table)[..], [(1, Response::Unknown { .. })]));
+    assert_matches!(answers(&mut table)[..], [(1, Response::Unknown { .. })]);
 }
 
 #[test]
@@ -705,7 +706,7 @@ fn a_command_that_expired_during_a_pause_is_not_sent_before_the_next_tick() {
     assert!(table.actions().is_empty());
     table.on_effect(Time(3_600_000_000), led_by(Some(OTHER)));
     let actions = table.actions();
-    assert!(matches!(actions[..], [GatewayAction::Reply(..)]), "{actions:?}");
+    assert_matches!(actions[..], [GatewayAction::Reply(..)], "{actions:?}");
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! Each verdict of the guard, and the time at which it comes.
 
+use std::assert_matches;
 use std::collections::BTreeSet;
 
 use paxos_core::internal::{Heartbeat, Origin, SurveyAnswer};
@@ -268,7 +269,7 @@ fn an_old_copy_of_the_probe_proves_nothing() {
         cluster.remove(3)
     };
     assert_eq!(learn(12), Undecided, "the last of these copies is over 5 s old");
-    assert!(matches!(learn(14), Passed(..)));
+    assert_matches!(learn(14), Passed(..));
 }
 
 #[test]

@@ -213,6 +213,8 @@ fn first_number(
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     const NOW: Duration = Duration::from_secs(1_800_000_000);
@@ -245,6 +247,6 @@ mod tests {
 
     #[test]
     fn a_clock_that_was_never_set_gives_no_number() {
-        assert!(matches!(first_number(DAY, Slot(7), None), Err(InitError::Clock)));
+        assert_matches!(first_number(DAY, Slot(7), None), Err(InitError::Clock));
     }
 }

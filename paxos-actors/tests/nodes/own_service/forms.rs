@@ -1,5 +1,7 @@
 //! `serde_json::Value`, `tag`, `untagged`, `skip_serializing_if` and `flatten`, in both encodings.
 
+use std::assert_matches;
+
 use paxos_actors::NodeId;
 use paxos_actors::client::{ClientError, ReadLevel, TopicFilter, Watched, Watcher};
 use paxos_actors::service::Position;
@@ -95,7 +97,7 @@ async fn a_compact_service_keeps_the_bytes_of_postcard() {
     let command = postcard::to_stdvec(&Command::Post(note.clone())).unwrap();
     assert_eq!(cluster.via(1).execute(command.into()).await.unwrap(), bytes);
     let watched = watch(&cluster).next().await.unwrap();
-    assert!(matches!(&watched, Watched::Event { event, .. } if *event == bytes), "{watched:?}");
+    assert_matches!(&watched, Watched::Event { event, .. } if *event == bytes);
     // A snapshot contains the state after its length.
     let state = postcard::to_stdvec(&postcard::to_stdvec(&vec![note]).unwrap()).unwrap();
     assert!(cluster.backup().await.windows(state.len()).any(|part| part == state));

@@ -1,5 +1,6 @@
 //! A cluster switches to a new version of the framework.
 
+use std::assert_matches;
 use std::fs;
 
 use paxos_actors::NodeId;
@@ -57,10 +58,10 @@ async fn a_start_that_fails_and_an_inspection_leave_the_old_format() {
     let mut cluster = init_in_v1(1, |_| {});
     let settings = cluster.folder(1).join("settings.toml");
     std::os::unix::fs::symlink("missing.toml", &settings).unwrap();
-    assert!(matches!(cluster.builder::<Sum>(1).spawn().await, Err(StartError::Settings { .. })));
+    assert_matches!(cluster.builder::<Sum>(1).spawn().await, Err(StartError::Settings { .. }));
     fs::write(&settings, "hold_upgrades = true").unwrap();
     let error = cluster.builder::<Sum>(1).spawn().await.err().unwrap();
-    assert!(matches!(error, StartError::Settings { .. }), "{error}");
+    assert_matches!(error, StartError::Settings { .. }, "{error}");
     assert!(error.to_string().contains("hold_upgrades"), "{error}");
     fs::remove_file(&settings).unwrap();
 
@@ -68,7 +69,7 @@ async fn a_start_that_fails_and_an_inspection_leave_the_old_format() {
     let id = cluster.config(1).inspect().unwrap().identity().cluster;
     let disk = Box::new(Directory::create(&folder).unwrap());
     Snapshots::open(disk, id, 1).unwrap().save(Slot(9), b"no state of this service").unwrap();
-    assert!(matches!(cluster.builder::<Sum>(1).spawn().await, Err(StartError::Restore(_))));
+    assert_matches!(cluster.builder::<Sum>(1).spawn().await, Err(StartError::Restore(_)));
     assert_eq!(stored_format(&cluster, 1), 8);
 
     fs::remove_dir_all(folder).unwrap();

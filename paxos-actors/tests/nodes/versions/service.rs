@@ -1,5 +1,6 @@
 //! A cluster with nodes that run two versions of a service.
 
+use std::assert_matches;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -113,7 +114,7 @@ async fn a_replica_stops_at_a_command_it_cannot_decode_and_continues_after_its_u
 
     assert_eq!(cluster.propose::<New<false>>(1, NewCommand::Double).await, 20);
     let failure = cluster.failure(3).await;
-    assert!(matches!(*failure, Failure::Undecodable(_)), "{failure}");
+    assert_matches!(*failure, Failure::Undecodable(_), "{failure}");
     assert_eq!(failure.exit_code(), 78);
     // The node fails again when it reads its log or receives the command again.
     assert_eq!(cluster.refusal::<Old>(3).await, failure.to_string());
@@ -138,7 +139,7 @@ async fn a_leader_refuses_a_command_it_cannot_decode_and_the_session_continues()
     assert_eq!(refused, Err(ClientError::Rejected(Rejection::NotACommand)));
     // With a request id that the caller chose, an earlier leader may have accepted the command.
     let refused = client.execute_in(session, 2, encoded(&NewCommand::Double)).await;
-    assert!(matches!(refused, Err(ClientError::Unknown { sequence: 2, .. })), "{refused:?}");
+    assert_matches!(refused, Err(ClientError::Unknown { sequence: 2, .. }));
     client.execute_in(session, 2, encoded(&NewCommand::Add(5))).await.unwrap();
     assert_eq!(cluster.query::<Old>(1, ()).await, 6);
     cluster.stop_all().await;

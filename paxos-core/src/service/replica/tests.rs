@@ -1,3 +1,5 @@
+use std::assert_matches;
+
 use super::snapshot::snapshot_for_new_cluster;
 use super::*;
 use crate::RestoreError;
@@ -83,7 +85,7 @@ fn an_oversized_reply_is_stored_only_before_the_switch() {
         let command = add(1, size as u64 - 4);
         let twice = batch(1, vec![Operation::Open, command.clone(), command]);
         for outcome in &replica.apply(Slot(1), &twice).unwrap().outcomes[1..] {
-            assert!(matches!(outcome, Outcome::Replied(reply) if reply.len() == stored));
+            assert_matches!(outcome, Outcome::Replied(reply) if reply.len() == stored);
         }
     }
 }

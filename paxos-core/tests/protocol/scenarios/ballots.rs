@@ -1,5 +1,7 @@
 //! Scenarios B: which values a new leader adopts, under which ballot, and which votes count.
 
+use std::assert_matches;
+
 use paxos_core::internal::{Promise, Quorums};
 use paxos_core::{
     AcceptorMessage, Ballot, Configurations, Input, Learner, LearnerMessage, Membership, Message,
@@ -168,7 +170,7 @@ fn b5_trimmed_slots_are_learned_and_never_proposed_again() {
     for slot in ["#1 ", "#2 "] {
         assert_eq!(cluster.times_sent(&format!("n3 -> n2 accept {ballot} {slot}")), 0);
     }
-    assert!(matches!(cluster.ticket_state(read), TicketState::Readable(_)));
+    assert_matches!(cluster.ticket_state(read), TicketState::Readable(_));
 }
 
 #[test]

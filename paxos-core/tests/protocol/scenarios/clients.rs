@@ -1,5 +1,7 @@
 //! Scenarios with clients: commands arrive complete and run once.
 
+use std::assert_matches;
+
 use bytes::Bytes;
 use paxos_core::internal::{
     AcceptorOptions, AcceptorReply, BATCH_MAX, Commands, Entry, Operation, Origin, Outcome, Record,
@@ -75,7 +77,7 @@ fn d11_a_late_copy_of_a_command_does_not_run_after_its_session_has_ended() {
         let command = postcard::to_stdvec(&5u64).unwrap().into();
         Operation::Run { session, sequence: 1, command }
     };
-    assert!(matches!(apply(&mut replica, "client/ada", add(first)), Outcome::Replied(_)));
+    assert_matches!(apply(&mut replica, "client/ada", add(first)), Outcome::Replied(_));
     assert_eq!(replica.machine().0, 5);
     // The client opens sessions until this one ends.
     for _ in 0..SESSIONS_MAX {

@@ -1,5 +1,7 @@
 //! Scenarios A: promises and votes when disks are slow or lose unsynced data.
 
+use std::assert_matches;
+
 use super::cluster::{Cluster, TicketState};
 use super::{elect, with_x_in_flight};
 
@@ -106,7 +108,7 @@ fn a7_a_value_that_a_leader_has_applied_survives_its_crash() {
     assert_eq!(cluster.applied(1), ["'x'"]);
     let read = cluster.read(1);
     cluster.deliver_all();
-    assert!(matches!(cluster.ticket_state(read), TicketState::Readable(_)));
+    assert_matches!(cluster.ticket_state(read), TicketState::Readable(_));
     cluster.crash(1);
     elect(&mut cluster, 3, &[2, 3]);
     cluster.deliver_all();

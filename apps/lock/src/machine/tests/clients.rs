@@ -1,5 +1,7 @@
 //! Clients that crash, sleep, return late, or return with another session.
 
+use std::assert_matches;
+
 use super::*;
 
 #[test]
@@ -65,7 +67,7 @@ fn cli5_a_client_with_an_evicted_session_gets_session_expired_and_runs_nothing()
         scenario.driver.open_session(IDENTITIES[0]);
     }
     let rejection = scenario.send(0, sequence, &command).unwrap_err();
-    assert!(matches!(rejection, Rejection::SessionExpired { .. }), "{rejection:?}");
+    assert_matches!(rejection, Rejection::SessionExpired { .. });
     // The command was not executed again.
     assert_eq!(scenario.holder("x"), None);
 }
@@ -82,7 +84,7 @@ fn d11_a_late_copy_of_a_command_of_a_closed_session_has_no_effect() {
     assert_ne!(a, b);
     // The late copy has an old sequence number. A new command with the same content names a closed
     // session.
-    assert!(matches!(scenario.send(0, sequence, &acquire), Err(Rejection::BadSequence { .. })));
+    assert_matches!(scenario.send(0, sequence, &acquire), Err(Rejection::BadSequence { .. }));
     assert_eq!(scenario.run(&acquire), Err(LockServiceError::SessionExpired { session: a }));
     assert_eq!(scenario.holder("x"), None);
 }

@@ -1,5 +1,7 @@
 //! Shared locks, and locks that are taken from their holders.
 
+use std::assert_matches;
+
 use super::*;
 use crate::machine::starts::{Period, StartRequest};
 
@@ -145,7 +147,7 @@ fn a_lock_is_granted_once_per_period_unless_its_command_was_killed() {
     assert_eq!(scenario.run(&request(a, false)), state(LockState::Held(Token(1))), "repeated");
     // Others do not wait for a command that has started, unless they may have to repeat it.
     let refused = scenario.run(&request(b, false));
-    assert!(matches!(refused, Err(LockServiceError::AlreadyStarted { .. })), "{refused:?}");
+    assert_matches!(refused, Err(LockServiceError::AlreadyStarted { .. }));
     assert_eq!(scenario.run(&request(b, true)), state(LockState::Waiting(1)));
     scenario.advance(SPAN / 2);
     scenario.renew(b).unwrap();
@@ -155,7 +157,7 @@ fn a_lock_is_granted_once_per_period_unless_its_command_was_killed() {
     assert_eq!(scenario.run(&request(b, true)), state(LockState::Held(Token(2))));
     scenario.release(b, "x", 2).unwrap();
     let refused = scenario.run(&request(c, true));
-    assert!(matches!(refused, Err(LockServiceError::AlreadyStarted { .. })), "{refused:?}");
+    assert_matches!(refused, Err(LockServiceError::AlreadyStarted { .. }));
     assert_eq!(scenario.holder("x"), None);
 }
 

@@ -1,5 +1,6 @@
 //! The order in which a leader admits more requests than it can serve.
 
+use std::assert_matches;
 use std::ops::Range;
 
 use super::large_commands::{apply, command, ms};
@@ -59,7 +60,7 @@ fn clients_with_large_commands_are_served_in_turn() {
                     apply(&mut table, ms(0), (ticket, 1), 1);
                 }
                 GatewayAction::Reply(_, ClientResponse { id, response, .. }) => {
-                    assert!(matches!(response, Response::Done(_)), "{id}: {response:?}");
+                    assert_matches!(response, Response::Done(_), "{id}: {response:?}");
                     served.push(id);
                     send(&mut table, id);
                 }

@@ -1,5 +1,7 @@
 //! Requests at a gateway that knows no leader, or gets no answers from it.
 
+use std::assert_matches;
+
 use paxos_core::TopicFilter;
 
 use super::*;
@@ -151,5 +153,5 @@ fn watchers_of_a_node_without_a_leader_are_rejected_once() {
     table.requests(Time(7 + PATIENCE), caller(), vec![watch(2)]);
     table.tick(Time(7 + 3 * PATIENCE));
     let actions = table.actions();
-    assert!(matches!(actions[..], [GatewayAction::Watch(_)]), "{actions:?}");
+    assert_matches!(actions[..], [GatewayAction::Watch(_)], "{actions:?}");
 }

@@ -1,5 +1,7 @@
 //! Requests at a node that is forming, has forked, or lacks space for its database.
 
+use std::assert_matches;
+
 use super::alone::watch;
 use super::*;
 
@@ -22,14 +24,14 @@ fn after_a_fork_a_node_only_answers_requests_about_itself() {
     table.requests(Time(0), caller(), vec![run(1, 1000)]);
     let forked = GatewayCondition { has_forked: true, ..healthy() };
     table.set_condition(Time(1), &forked);
-    assert!(matches!(
+    assert_matches!(
         table.actions()[..],
         [GatewayAction::Reply(..), GatewayAction::RejectWatchers(_)]
-    ));
+    );
     table.set_condition(Time(2), &GatewayCondition { answering: 1, ..forked });
     let status = ClientRequest { id: 2, timeout_ms: 1000, call: Call::Status };
     table.requests(Time(2), caller(), vec![status]);
-    assert!(matches!(table.actions()[..], [GatewayAction::Serve(..)]));
+    assert_matches!(table.actions()[..], [GatewayAction::Serve(..)]);
     table.requests(Time(2), caller(), vec![run(3, 1000), read(4), watch(5)]);
     assert_eq!(answers(&mut table), unavailable(&[3, 4, 5]));
 }

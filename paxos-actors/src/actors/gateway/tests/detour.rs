@@ -1,5 +1,6 @@
 //! Reads at a follower that encodes its live state.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use super::*;
@@ -191,7 +192,7 @@ fn a_relayed_read_follows_the_leadership() {
     let of_former_leader = relayed_reply(follower.relay(1), Response::Refused(Refused::Busy));
     follower.table.relayed(follower.now, OTHER, of_former_leader);
     follower.table.on_effect(follower.now, led_by(Some(THIRD)));
-    assert!(matches!(follower.wait(10).relayed[..], [(THIRD, _)]));
+    assert_matches!(follower.wait(10).relayed[..], [(THIRD, _)]);
     follower.table.on_effect(follower.now, led_by(None));
     follower.table.on_effect(follower.now, led_by(Some(ME)));
     assert_eq!(follower.wait(10).confirmations.len(), 1);

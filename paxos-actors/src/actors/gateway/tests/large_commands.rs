@@ -1,5 +1,6 @@
 //! Large commands, which must not delay small ones.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use super::*;
@@ -83,8 +84,8 @@ fn a_large_command_that_waits_too_long_is_refused_as_busy() {
     table.tick(ms(5000));
     let busy = Response::Refused(Refused::Busy);
     let answers = answers(&mut table);
-    assert!(matches!(answers[0], (3, ref response) if *response == busy), "{answers:?}");
-    assert!(matches!(answers[1], (2, Response::Unknown { .. })), "{answers:?}");
+    assert_matches!(answers[0], (3, ref response) if *response == busy, "{answers:?}");
+    assert_matches!(answers[1], (2, Response::Unknown { .. }), "{answers:?}");
 }
 
 #[test]

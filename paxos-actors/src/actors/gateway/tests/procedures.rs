@@ -1,5 +1,6 @@
 //! Membership changes and leadership transfers, before and after the verdict of the guard.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use paxos_core::internal::ElectionPhase;
@@ -89,10 +90,10 @@ fn a_transfer_starts_with_the_successor_that_the_guard_names_or_not_at_all() {
     table.decide_transfer(Err(refused.clone()));
     assert_eq!(answers(&mut table), [(5, Response::Refused(refused))]);
     table.decide_transfer(Ok(Some(OTHER)));
-    assert!(matches!(
+    assert_matches!(
         table.actions()[..],
         [GatewayAction::Send(LocalMessage::Transfer { to: Some(OTHER) })]
-    ));
+    );
 }
 
 #[test]
@@ -110,10 +111,10 @@ fn changes_wait_for_the_guard_in_turn_and_delay_no_command() {
     assert_ne!(table.first_change().unwrap().ticket, first);
     table.decide_change(Ok(()));
     table.tick(Time(1));
-    assert!(matches!(
+    assert_matches!(
         table.actions()[..],
         [GatewayAction::Send(LocalMessage::Propose { proposal: Proposal::Reconfigure(_), .. })]
-    ));
+    );
 }
 
 #[test]
@@ -126,7 +127,7 @@ fn a_change_that_expires_leaves_its_probe_to_no_other() {
     );
     let first = table.first_change().unwrap().ticket;
     table.tick(Time(1_000_000));
-    assert!(matches!(answers(&mut table)[..], [(1, Response::Refused(Refused::Unavailable(_)))]));
+    assert_matches!(answers(&mut table)[..], [(1, Response::Refused(Refused::Unavailable(_)))]);
     assert_ne!(table.first_change().unwrap().ticket, first);
 }
 
@@ -160,5 +161,5 @@ fn the_guard_cannot_refuse_a_change_that_may_have_been_logged() {
     table.on_effect(Time(0), Effect::Proposed { ticket, slot: Slot(7) });
     table.restored(Time(1), Slot(9));
     table.decide_change(Err(Refused::UnsafeChange { why: String::new() }));
-    assert!(matches!(answers(&mut table)[..], [(1, Response::Unknown { .. })]));
+    assert_matches!(answers(&mut table)[..], [(1, Response::Unknown { .. })]);
 }

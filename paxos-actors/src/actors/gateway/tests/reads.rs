@@ -1,5 +1,7 @@
 //! Reads on followers and leaders.
 
+use std::assert_matches;
+
 use super::*;
 
 /// The requests for a read index among the pending actions: ticket and level.
@@ -158,10 +160,7 @@ fn a_slow_query_is_answered_after_its_deadline_and_delays_no_earlier_answer() {
     for id in [1, 2] {
         table.answered(Time(5_000_001), ticket, Slot(7), vec![Ok(Bytes::new())]);
         let answers = answers(&mut table);
-        assert!(
-            matches!(answers[..], [(own, Response::Answer { .. })] if own == id),
-            "{answers:?}"
-        );
+        assert_matches!(answers[..], [(own, Response::Answer { .. })] if own == id, "{answers:?}");
     }
     assert_eq!(table.waiting(), 0);
     let (mut table, _) = with_queries();

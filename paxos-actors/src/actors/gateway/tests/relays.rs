@@ -1,5 +1,6 @@
 //! Requests that other gateways relay to the leader.
 
+use std::assert_matches;
 use std::cell::Cell;
 
 use super::*;
@@ -90,7 +91,7 @@ fn a_request_relayed_to_a_lost_leader_goes_to_the_next_one() {
     table.link_changed(Time(0), OTHER, false);
     assert!(table.actions().is_empty(), "no leader is known");
     table.tick(Time(10_000));
-    assert!(matches!(answers(&mut table)[..], [(1, Response::Unknown { .. })]));
+    assert_matches!(answers(&mut table)[..], [(1, Response::Unknown { .. })]);
 
     table.on_effect(Time(10_000), led_by(Some(OTHER)));
     table.requests(Time(10_000), caller(), vec![run(2, 1000)]);

@@ -1,5 +1,6 @@
 //! The gateway of a node that stores no state.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use paxos_core::internal::ElectionPhase;
@@ -87,7 +88,7 @@ fn a_query_follows_a_leader_that_leaves_in_order() {
     table.on_effect(Time(0), led_by(None));
     table.link_changed(Time(0), OTHER, false);
     table.on_effect(Time(0), led_by(Some(NodeId(3))));
-    assert!(matches!(table.actions()[..], [GatewayAction::Relay(NodeId(3), _)]));
+    assert_matches!(table.actions()[..], [GatewayAction::Relay(NodeId(3), _)]);
 }
 
 #[test]

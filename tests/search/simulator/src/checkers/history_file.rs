@@ -212,6 +212,8 @@ impl History {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     /// Checks a history of these events: process, type, function, value. The time of an event is
@@ -287,10 +289,7 @@ mod tests {
             &[GET, (1, "invoke", "incr", None)],
             &[GET, (1, "ok", "get", None)],
         ] {
-            assert!(
-                matches!(check_events(events), Err(HistoryError::Invalid { .. })),
-                "{events:?}"
-            );
+            assert_matches!(check_events(events), Err(HistoryError::Invalid { .. }), "{events:?}");
         }
         let error = check_history("{}").unwrap_err().to_string();
         assert!(error.starts_with("line 1: missing field"), "{error}");

@@ -1,6 +1,7 @@
 //! The files, the retention and the dates of a backup, while clocks jump. The cluster is one
 //! replica with the announcer of its leader.
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 
@@ -350,6 +351,6 @@ fn an_old_program_restores_a_log_only_up_to_the_upgrade_of_its_service() {
     let scratch = tempfile::tempdir().unwrap();
     let restore = |until| state_at::<NoState>(&folder, until, scratch.path(), &|_| {});
     let error = restore(None).unwrap_err().downcast::<InitError>().unwrap();
-    assert!(matches!(error, InitError::OldProgram { version: 2, supports: 1 }), "{error}");
+    assert_matches!(error, InitError::OldProgram { version: 2, supports: 1 }, "{error}");
     restore(Some(LogMoment::Slot(upgraded.0 - 2))).unwrap();
 }
