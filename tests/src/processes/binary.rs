@@ -1,6 +1,6 @@
 //! Builds the programs under test.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::sync::OnceLock;
@@ -79,12 +79,13 @@ pub fn rustc_flags() -> &'static [String] {
     FLAGS.get_or_init(|| {
         let messages = run_cargo(ON_DISK.map(|app| ["--bin", app]).as_flattened());
         let files = messages.iter().flat_map(|message| &message.filenames);
-        let libraries = files.filter_map(|file| {
+        let libraries = files.clone().filter_map(|file| {
             let stem = file.file_name()?.to_str()?.strip_prefix("lib")?.strip_suffix(".rmeta")?;
             Some(format!("--extern={}={}", stem.split('-').next()?, file.display()))
         });
-        let folder = format!("-Ldependency={}", profile_dir().join("deps").display());
-        libraries.chain([folder]).collect()
+        let folders: BTreeSet<_> = files.filter_map(|file| file.parent()).collect();
+        let folders = folders.iter().map(|folder| format!("-Ldependency={}", folder.display()));
+        libraries.chain(folders).collect()
     })
 }
 
@@ -99,9 +100,9 @@ struct Message {
 /// The folder with the programs of the running test's profile.
 fn profile_dir() -> PathBuf {
     let program = std::env::current_exe().expect("every program has a path");
-    // <target directory>/<profile>/deps/<test>, or <target directory>/<profile>/<program>
-    let folder = program.ancestors().skip(1).find(|path| !path.ends_with("deps"));
-    folder.expect("the program is in a folder").to_owned()
+    // Cargo does not promise how deep below that folder a test lies.
+    let folder = program.ancestors().find(|folder| folder.join(".cargo-lock").exists());
+    folder.expect("the program is in a target directory").to_owned()
 }
 
 /// Builds targets and returns their paths by name.
