@@ -9,8 +9,8 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use paxos_core::NodeId;
 use paxos_core::internal::{ClusterId, MEMBERS_MAX};
-use quinn::crypto::rustls::HandshakeData;
-use quinn::{AsyncUdpSocket, Connection, Incoming};
+use quinn::crypto::rustls::{HandshakeData, QuicServerConfig};
+use quinn::{AsyncUdpSocket, Connection, Incoming, ServerConfig};
 use tokio::sync::{Notify, Semaphore, mpsc};
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{Instant, timeout};
@@ -26,7 +26,8 @@ use crate::transport::addresses::canonical;
 use crate::transport::congestion::CongestionControl;
 use crate::transport::limits::Limits;
 use crate::transport::network::{Network, SOCKET_BUFFER_BYTES};
-use crate::transport::tls;
+use crate::transport::tls::choice::ProtocolChoice;
+use crate::transport::tls::{self, TlsError};
 use crate::wire::close::Close;
 use crate::wire::codec::Protocol;
 use crate::wire::discovery::{DISCOVERY_ALPN, WaitingPeer};
@@ -76,6 +77,8 @@ pub struct MemberDials {
 /// What the connections of an endpoint share.
 #[derive(Clone)]
 struct Reception {
+    server: ServerConfig,
+    tls: Arc<rustls::ServerConfig>,
     dials: MemberDials,
     answer: WaitingAnswer,
     /// It has one permit, which bounds the channel too.
@@ -97,8 +100,9 @@ impl WaitingEndpoint {
     ) -> Result<Self, BindError> {
         let socket = open_socket(address, network, SOCKET_BUFFER_BYTES)?;
         let entropy = &network.entropy;
+        let tls = tls::waiting(credentials)?;
         let server = server_config(
-            tls::waiting(credentials)?,
+            tls.clone().try_into().map_err(TlsError::from)?,
             &Limits::default(),
             CongestionControl::default(),
             entropy,
@@ -107,14 +111,14 @@ impl WaitingEndpoint {
         let runtime = Arc::new(EndpointRuntime::default());
         let quic = quinn::Endpoint::new_with_abstract_socket(
             config,
-            Some(server),
+            Some(server.clone()),
             socket.clone(),
             runtime.clone(),
         )
         .map_err(|error| BindError::Io { address, error })?;
         let (sender, orders) = mpsc::unbounded_channel();
         let turns = Arc::new(Semaphore::new(1));
-        let reception = Reception { dials, answer, turns, orders: sender };
+        let reception = Reception { server, tls, dials, answer, turns, orders: sender };
         let accepting = tokio::spawn(accept(quic.clone(), reception));
         Ok(WaitingEndpoint { quic, socket, runtime, accepting, orders })
     }
@@ -180,9 +184,15 @@ async fn accept(quic: quinn::Endpoint, reception: Reception) {
 impl Reception {
     async fn serve(self, incoming: Incoming) -> Option<()> {
         let from = canonical(incoming.remote_address());
-        let mut connecting = incoming.accept().ok()?;
+        let (choice, tls) = ProtocolChoice::new(self.tls.clone());
+        let mut server = self.server.clone();
+        server.crypto = Arc::new(QuicServerConfig::try_from(tls).ok()?);
+        let mut connecting = incoming.accept_with(Arc::new(server)).ok()?;
         let hello = connecting.handshake_data().await.ok()?.downcast::<HandshakeData>().ok()?;
-        let alpn = hello.protocol?;
+        let Some(alpn) = choice.protocol() else {
+            // rustls refuses the second hello, with an alert that names the cause.
+            return connecting.await.ok().map(drop);
+        };
         if alpn == DISCOVERY_ALPN.as_bytes() {
             return self.answer_discovery(connecting.await.ok()?).await;
         }
@@ -190,7 +200,7 @@ impl Reception {
             let order = IncomingOrder::accept(connecting.await.ok()?, self.turns).await?;
             return self.orders.send(order).ok();
         }
-        if let Some((Protocol::Peer, _)) = Protocol::of_alpn(&alpn) {
+        if let Some((Protocol::Peer, _)) = Protocol::of_alpn(alpn) {
             let (cluster, node) = node_of_server_name(&hello.server_name?)?;
             self.dials.add(MemberDial { cluster, node, from });
         }

@@ -1,5 +1,6 @@
 //! The TLS configuration: version 1.3, certificates on both sides, no resumed sessions.
 
+pub(crate) mod choice;
 mod verifier;
 
 use std::any::Any;
@@ -56,10 +57,10 @@ pub(crate) fn dialing(
 
 /// The configuration of a node that waits for its peers. It completes a handshake only to answer
 /// a discovery or an order, but must learn what the other end has asked for.
-pub(crate) fn waiting(credentials: &Credentials) -> Result<QuicServerConfig, TlsError> {
+pub(crate) fn waiting(credentials: &Credentials) -> Result<Arc<ServerConfig>, TlsError> {
     let mut config = server_config(credentials)?;
     config.alpn_protocols.splice(..0, [DISCOVERY_ALPN.into(), FOUNDING_ALPN.into()]);
-    Ok(config.try_into()?)
+    Ok(Arc::new(config))
 }
 
 /// The configuration of a discovery, which accepts any node of a trusted authority. A member

@@ -11,3 +11,4 @@ mod support;
 #[path = "../../../paxos-core/tests/support/values.rs"]
 mod values;
 mod versions;
+mod waiting;

@@ -6,12 +6,17 @@ use std::sync::Arc;
 use paxos_net::internal::{Leaf, ring_provider, server_name};
 use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
 use quinn::{ClientConfig, Connection, ConnectionError, Endpoint, RecvStream, ServerConfig};
+use rustls::crypto::CryptoProvider;
+use rustls::crypto::ring::kx_group::{SECP384R1, X25519};
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 
 use crate::support::CLUSTER;
 
 /// Dials node 1 with the given certificate, or with none.
+///
+/// Like a program with an older rustls, it sends a key only for X25519. The node prefers P-384, and
+/// asks for a second hello.
 pub async fn dial(
     address: SocketAddr,
     authority: &str,
@@ -20,7 +25,8 @@ pub async fn dial(
 ) -> Result<(Endpoint, Connection), ConnectionError> {
     let mut roots = rustls::RootCertStore::empty();
     roots.add(CertificateDer::from_pem_slice(authority.as_bytes()).unwrap()).unwrap();
-    let provider = Arc::new(ring_provider());
+    let provider =
+        Arc::new(CryptoProvider { kx_groups: vec![X25519, SECP384R1], ..ring_provider() });
     let builder = rustls::ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(&[&rustls::version::TLS13])
         .unwrap()
