@@ -190,7 +190,7 @@ impl Reception {
         let mut connecting = incoming.accept_with(Arc::new(server)).ok()?;
         let hello = connecting.handshake_data().await.ok()?.downcast::<HandshakeData>().ok()?;
         let Some(alpn) = choice.protocol() else {
-            // rustls refuses the second hello, with an alert that names the cause.
+            // rustls refuses the second ClientHello, with an alert that names the cause.
             return connecting.await.ok().map(drop);
         };
         if alpn == DISCOVERY_ALPN.as_bytes() {

@@ -1,11 +1,11 @@
-//! The port of a node that has no cluster yet. All dials of `raw` need a second hello of TLS.
+//! The port of a node that has no cluster yet. Each dial here causes a HelloRetryRequest.
 
 use std::assert_matches;
 use std::sync::Arc;
 
 use paxos_core::NodeId;
 use paxos_net::Network;
-use paxos_net::internal::{Identity, MemberDial, MemberDials, WaitingEndpoint};
+use paxos_net::internal::{BindError, Identity, MemberDial, MemberDials, WaitingEndpoint};
 use quinn::{ConnectionError, TransportErrorCode};
 use tokio::net::UdpSocket;
 
@@ -13,17 +13,17 @@ use crate::support::{CLUSTER, World, raw};
 
 /// Dials a waiting node with the certificate of a member. Also returns the dials that it has noted.
 async fn dial(alpn: &str) -> (Result<(), ConnectionError>, Vec<MemberDial>) {
-    let (world, dials) = (World::new(), MemberDials::default());
+    let world = World::new();
+    let dials = MemberDials::default();
     let credentials = world.credentials(&Identity::peer(CLUSTER, NodeId(1)));
     let (address, _endpoint) = loop {
         let address = UdpSocket::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap();
         let answer = Arc::new(|| unreachable!("these tests ask nothing"));
         let network = Network::default();
-        // Another test may have taken the port meanwhile.
-        if let Ok(bound) =
-            WaitingEndpoint::bind(address, &network, &credentials, dials.clone(), answer)
-        {
-            break (address, bound);
+        match WaitingEndpoint::bind(address, &network, &credentials, dials.clone(), answer) {
+            // Another test has taken the port meanwhile.
+            Err(BindError::InUse { .. }) => {}
+            bound => break (address, bound.unwrap()),
         }
     };
     let leaf = world.leaf(&Identity::peer(CLUSTER, NodeId(2)));

@@ -1,8 +1,8 @@
-//! The protocol of a connection, as soon as its first hello has arrived.
+//! The ALPN protocol of a connection, known from its first ClientHello.
 //!
-//! rustls chooses the protocol only when it sends the certificate. If it first asks for a second
-//! hello with another key, quinn reports handshake data without a protocol. Programs with an older
-//! rustls always cause that.
+//! rustls chooses the protocol only when it sends the certificate. If it first sends a
+//! HelloRetryRequest, quinn reports handshake data without a protocol. That happens with every
+//! caller that has an older rustls, because its key share is for another group.
 
 use std::sync::{Arc, OnceLock};
 
@@ -10,7 +10,8 @@ use rustls::ServerConfig;
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 
-/// Learns the offer of one caller, because rustls asks for the certificate at the first hello.
+/// Records the protocols that one caller offers. It is a certificate resolver, because rustls shows
+/// each resolver the first ClientHello.
 #[derive(Debug)]
 pub(crate) struct ProtocolChoice {
     config: Arc<ServerConfig>,

@@ -15,8 +15,8 @@ use crate::support::CLUSTER;
 
 /// Dials node 1 with the given certificate, or with none.
 ///
-/// Like a program with an older rustls, it sends a key only for X25519. The node prefers P-384, and
-/// asks for a second hello.
+/// Like a program with an older rustls, it sends a key share only for X25519. The node prefers
+/// P-384, and answers with a HelloRetryRequest.
 pub async fn dial(
     address: SocketAddr,
     authority: &str,
