@@ -261,6 +261,7 @@ macro_rules! forward_state_machine_items {
 
         const HAS_PLAIN_FILES: bool = <$inner as $crate::StateMachine>::HAS_PLAIN_FILES;
         const DIGESTS_ALL_WRITES: bool = <$inner as $crate::StateMachine>::DIGESTS_ALL_WRITES;
+        const DIGEST_VERSION: u32 = <$inner as $crate::StateMachine>::DIGEST_VERSION;
     };
 }
 

@@ -48,6 +48,7 @@ pub use crate::protocol::message::{
     AcceptedValue, ElectionMessage, Heartbeat, Promise, SnapshotMessage,
 };
 pub use crate::protocol::record::{PeerRun, Record, Recovered, Synced};
+pub use crate::protocol::results::{ResultPoint, ResultRecord, ResultTypes, SlotResult};
 pub use crate::protocol::round_id::RoundId;
 pub use crate::protocol::routing::Lane;
 pub use crate::protocol::upkeep_message::{HistoryReport, UpkeepMessage};
@@ -78,6 +79,7 @@ pub use crate::service::replica::dropping::drops_in_snapshot;
 pub use crate::service::replica::history_mark::HistoryMark;
 pub use crate::service::replica::keys::is_key_lookup;
 pub use crate::service::replica::overdue::OverdueTimer;
+pub use crate::service::replica::results::StateCopy;
 pub use crate::service::replica::snapshot::{service_of_snapshot, snapshot_for_new_cluster};
 pub use crate::service::replica::streams::{SnapshotEncoder, SnapshotSource, read_snapshot};
 pub use crate::service::replica::types::{AcceptedEncodings, command_variants};
@@ -90,6 +92,7 @@ pub use crate::upkeep::announcer::Announcer;
 pub use crate::upkeep::condition::BLOCKED_AFTER;
 pub use crate::upkeep::divergence::{DivergedPart, DivergenceCheck};
 pub use crate::upkeep::lease_tuner::LeaseTuner;
+pub use crate::upkeep::replay_check::{ChangedResults, ReplayCheck};
 pub use crate::upkeep::replica_report::{AppliedSlots, ReplicaSummary};
 pub use crate::upkeep::routing::{Paths, Readings, UpkeepEffect, UpkeepInput};
 pub use crate::upkeep::status::{DateError, SettingRefusal, UpkeepStatus};

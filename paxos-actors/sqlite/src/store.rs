@@ -193,6 +193,8 @@ impl<S: SqlService> DiskStateMachine for SqlStore<S> {
     const SPARE_COPIES: u64 = 2;
     const HAS_PLAIN_FILES: bool = true;
     const DIGESTS_ALL_WRITES: bool = true;
+    // Each digest contains the version of SQLite.
+    const DIGEST_VERSION: u32 = rusqlite::ffi::SQLITE_VERSION_NUMBER as u32;
     type Config = SqlConfig;
     type View = SqlView;
     type Command = S::Command;

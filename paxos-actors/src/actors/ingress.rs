@@ -181,6 +181,7 @@ impl Ingress {
             }
             Call::ReportBackup(progress) => backup_calls::report(router, progress),
             Call::CompareHistory(log) => backup_calls::compare(router, &log),
+            Call::ReadResults(slots) => Response::Results(router.results.within(slots)),
             Call::ForgetBackups => {
                 Response::Forgotten(router.backups.forget_silent(router.clock.now()))
             }

@@ -489,6 +489,7 @@ pub(crate) mod tests {
     use crate::runtime::chosen_log::ChosenLog;
     use crate::runtime::clock::Clock;
     use crate::runtime::forks::Forks;
+    use crate::runtime::recent_results::RecentResults;
     use crate::runtime::router::{ActorAddresses, Router, StopSignal};
     use crate::runtime::snapshot_status::ExportStatus;
     use crate::runtime::upkeep::UpkeepHandle;
@@ -515,6 +516,7 @@ pub(crate) mod tests {
             clock: Clock::Machine,
             observer: None,
             backups: KnownBackups::new(Time(0), &[], nobody.clone().recipient()),
+            results: RecentResults::default(),
             forks: Forks::new(
                 NodeId(1),
                 ForkCheck::new(NodeId(1), &[]),

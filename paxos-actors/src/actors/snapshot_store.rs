@@ -18,6 +18,7 @@ use paxos_core::{Configurations, Effect, LocalMessage, RestoreError, Slot, Value
 
 use self::chunks::ChunkSender;
 use self::creation::LiveState;
+use crate::applier::results::hash_copy;
 use crate::log::evicted::EvictedLog;
 use crate::log::{ChunkResult, SnapshotContent, SnapshotError, Snapshots, StateFile};
 use crate::runtime::failure::Failure;
@@ -170,6 +171,11 @@ impl SnapshotStore {
             SnapshotInput::Effect(Effect::WriteChunk { snapshot, offset, bytes }) => {
                 let written = self.write_chunk(&snapshot, offset, &bytes);
                 self.retry_if_full(snapshot.end, written)
+            }
+            SnapshotInput::Hash(copy) => {
+                let hash = hash_copy(&copy);
+                self.router.send_to_state_machine(ApplyInput::Hashed { next: copy.next, hash });
+                Ok(())
             }
             _ => self.chunk_sender().run(job),
         }

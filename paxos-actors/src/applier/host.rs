@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use paxos_core::internal::{Applied, CommandPlace, UpkeepInput};
+use paxos_core::internal::{Applied, CommandPlace, ResultPoint, StateCopy, UpkeepInput};
 use paxos_core::{Rejection, Slot, Time, Value};
 
 use super::store::StateStore;
@@ -64,6 +64,11 @@ pub enum ApplyOutput {
     Upkeep(UpkeepInput),
     /// To the snapshot store: all dropped commands in the applied slots.
     Drops(Vec<CommandPlace>),
+    /// To a thread that has time: compute [`hash_copy`](super::results::hash_copy), and pass the
+    /// result to [`Applier::on_hashed`](super::Applier::on_hashed).
+    HashState(StateCopy),
+    /// To continuous backups: the node has recorded these points.
+    Results(Vec<ResultPoint>),
     /// To the gateway: the replica begins to answer the queries with this ticket.
     Answering(u64),
     /// To the gateway: the answers to the next queries of a ticket.

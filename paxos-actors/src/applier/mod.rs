@@ -10,6 +10,7 @@ pub(crate) mod failed_hook;
 pub(crate) mod held;
 pub(crate) mod host;
 mod queries;
+pub(crate) mod results;
 mod slot_runner;
 pub(crate) mod start;
 pub(crate) mod store;
@@ -28,11 +29,12 @@ use paxos_core::{Effect, KeyLimits, Slot, Time, Value};
 
 use self::held::HeldEffects;
 use self::host::{ApplyHost, ApplyOutput, ApplyTimer};
+use self::results::ResultKeeper;
 use self::slot_runner::SlotRunner;
 use self::watches::{WatchReply, WatchRule, Watches, send_replies};
 use crate::log::evicted::EvictedLog;
-use crate::log::is_temporary;
 use crate::log::stored_gate::StoredGate;
+use crate::log::{DiskError, is_temporary};
 use crate::runtime::messages::QueryGroup;
 use crate::runtime::service::{AnyReplica, ApplyError, BoxedReplica};
 
@@ -48,14 +50,17 @@ const KEY_WARNING_INTERVAL: Duration = Duration::from_secs(60);
 ///
 /// 1. The [gate](paxos_core::internal::DropGate) sees each chosen value once, in order. At a start,
 ///    it sees all of them before the first slot runs.
-/// 2. The check of the store and the [note](paxos_core::internal::SlotNote) of the gate precede
-///    every reply, answer, event, commit and snapshot that contains a slot.
+/// 2. The check of the store, the [note](paxos_core::internal::SlotNote) of the gate and the
+///    comparison with first results precede every reply, answer, event, commit and snapshot that
+///    contains a slot.
 /// 3. After an error, the driver does not read the replica again, and does not close the note.
 /// 4. The snapshot store knows a drop before it gets the value of that slot.
 /// 5. A fetched state replaces all values that wait before it.
 pub struct Applier {
     replica: BoxedReplica,
     runner: SlotRunner,
+    /// `None` without a disk for the files of the replica.
+    results: Option<ResultKeeper>,
     held: HeldEffects,
     /// The bytes of `held` that count towards the limit of the queue.
     queued_bytes: usize,
@@ -198,14 +203,43 @@ impl Applier {
         Ok(false)
     }
 
-    /// Lets the store and the [gate](paxos_core::internal::DropGate) use disk space that has become
-    /// free. Call it once a second, and then try the values that wait.
+    /// Records the newest results, and lets the store and the
+    /// [gate](paxos_core::internal::DropGate) use disk space that has become free. Call it once a
+    /// second, and then try the values that wait.
     ///
     /// # Errors
     /// If the store or the disk fails.
     pub fn maintain(&mut self, host: &mut dyn ApplyHost) -> Result<(), ApplyError> {
         host.store().maintain(&mut *self.replica)?;
+        if let Some(results) = &mut self.results {
+            results.make_point(&mut *self.replica, host)?;
+        }
         Ok(self.runner.stored().maintain()?)
+    }
+
+    /// Takes the answer to [`ApplyOutput::HashState`], for the state before slot `next`.
+    ///
+    /// # Errors
+    /// If the disk fails.
+    pub fn on_hashed(
+        &mut self,
+        next: Slot,
+        hash: Option<u64>,
+        host: &mut dyn ApplyHost,
+    ) -> Result<(), ApplyError> {
+        let Some(results) = &mut self.results else { return Ok(()) };
+        Ok(results.on_hashed(next, hash, host)?)
+    }
+
+    /// Makes the note of the gate and the results durable, at a clean stop. It takes no snapshot,
+    /// which would hide an edit of the service from the next start.
+    ///
+    /// # Errors
+    /// If the disk fails.
+    pub fn close(&mut self, host: &mut dyn ApplyHost) -> Result<(), DiskError> {
+        self.runner.stored().close()?;
+        let Some(results) = &mut self.results else { return Ok(()) };
+        results.close(&mut *self.replica, host)
     }
 
     /// Tells the upkeep about the slots since the last report.
@@ -343,6 +377,9 @@ impl Applier {
         // the service.
         host.end_call();
         self.runner.complete(slot)?;
+        if let Some(results) = &mut self.results {
+            results.on_slot(slot, &mut *self.replica, host)?;
+        }
         host.begin_call();
         host.on_applied(&*self.replica);
         self.unreported.add(slot, &value, self.replica.log_digest());
@@ -365,6 +402,9 @@ impl Applier {
         host.on_restored(&*replica);
         self.unreported.restored(replica.log_digest());
         self.runner.on_state(&*replica)?;
+        if let Some(results) = &mut self.results {
+            results.on_restored();
+        }
         host.store().replace(&mut self.replica, replica)?;
         self.remove_fetched(host);
         self.report_keys(host);

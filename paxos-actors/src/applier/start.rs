@@ -12,6 +12,7 @@ use paxos_core::{Effect, Learner, Time};
 use super::failed_hook::HookOptions;
 use super::held::HeldEffects;
 use super::host::{ApplyHost, ApplyOutput};
+use super::results::{OnChangedResults, ResultKeeper};
 use super::slot_runner::SlotRunner;
 use super::watches::{WatchOptions, Watches};
 use super::{Applier, ApplyStep};
@@ -54,6 +55,7 @@ impl Applier {
         runner.on_state(&*replica)?;
         Ok(Applier {
             runner,
+            results: None,
             held: HeldEffects::new(log.evicted_log()),
             queued_bytes: 0,
             fetched: BTreeMap::new(),
@@ -108,6 +110,23 @@ impl Applier {
         Ok(())
     }
 
+    /// Compares the replay with the results of the previous run, and records those of this one.
+    /// Call it between [`learn`](Self::learn) and the replay.
+    ///
+    /// # Errors
+    /// If the disk fails.
+    pub fn keep_results_in(
+        &mut self,
+        disk: Box<dyn Disk + Send>,
+        log: &Log,
+        policy: OnChangedResults,
+    ) -> Result<(), DiskError> {
+        let learned = self.held.slots().map_or_else(|| self.replica.next(), |slots| slots.end);
+        let retained = log.retained().clone();
+        self.results = Some(ResultKeeper::open(disk, retained, &*self.replica, learned, policy)?);
+        Ok(())
+    }
+
     /// A [`step`](Self::step) of the second pass. No timer runs yet, so it reads its own pages.
     ///
     /// # Errors
@@ -127,6 +146,9 @@ impl Applier {
         host.send(ApplyOutput::Upkeep(UpkeepInput::Keys(Box::new(self.replica.key_usage()))));
         host.on_restored(&*self.replica);
         self.runner.connect(host.now());
+        if let Some(results) = &mut self.results {
+            results.connect(host.now());
+        }
         self.report_failed_hook(host);
         self.limit_held(host);
     }

@@ -43,6 +43,9 @@ pub struct NodeSettings {
     /// The node agrees to no drop. A command at which every replica fails then stops the cluster
     /// until the program is corrected. Default: false.
     pub never_drop: bool,
+    /// The node starts although its program reaches other results for the commands in its log than
+    /// they first had. Acknowledged results can change then. Default: false.
+    pub allow_differences: bool,
     /// See [`NodeBuilder::restart_after_panics`](crate::NodeBuilder::restart_after_panics).
     /// Default: false, but true for a node with a list of peers.
     pub restart_after_panics: Option<bool>,

@@ -134,6 +134,10 @@ pub enum StartError {
     /// This program would misread the data of the cluster, for this reason.
     #[error("the types of this program do not fit the cluster: {0}")]
     Types(String),
+    /// This program reaches other results for commands that have run before. The text names their
+    /// slots.
+    #[error("{0}")]
+    ChangedResults(String),
     /// The service has panicked. The text names the slot, the client and the variant.
     #[error("{0}")]
     Panicked(String),

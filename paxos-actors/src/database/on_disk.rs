@@ -88,6 +88,7 @@ impl<D: DiskStateMachine> StateMachine for OnDisk<D> {
     const ENCODING: Encoding = D::ENCODING;
     const HAS_PLAIN_FILES: bool = D::HAS_PLAIN_FILES;
     const DIGESTS_ALL_WRITES: bool = D::DIGESTS_ALL_WRITES;
+    const DIGEST_VERSION: u32 = D::DIGEST_VERSION;
     type Command = D::Command;
     type Reply = D::Reply;
     type Query = D::Query;

@@ -61,6 +61,9 @@ pub trait DiskStateMachine: Send + Sized + 'static {
     /// Whether it passes each write to [`Context::add_to_digest`], as the ready stores do.
     #[doc(hidden)]
     const DIGESTS_ALL_WRITES: bool = false;
+    /// Two programs have equal digests for equal writes only if this number is equal.
+    #[doc(hidden)]
+    const DIGEST_VERSION: u32 = 0;
 
     /// What [`open`](Self::open) needs, such as the size of a cache. It can differ between nodes,
     /// so it must not change any result. [`NodeBuilder::database`](crate::NodeBuilder::database)

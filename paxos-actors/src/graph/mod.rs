@@ -17,6 +17,7 @@ use paxos_core::NodeId;
 
 pub(crate) use self::wiring::Graph;
 use crate::actors::state::database::folder::DatabaseFolder;
+use crate::applier::results::OnChangedResults;
 use crate::config::cluster_file::ClusterFile;
 use crate::config::settings::NodeSettings;
 use crate::runtime::service::AnyService;
@@ -29,6 +30,7 @@ pub(crate) struct GraphConfig {
     pub(crate) database: Option<DatabaseFolder>,
     pub(crate) cluster: ClusterFile,
     pub(crate) settings: NodeSettings,
+    pub(crate) on_changed_results: OnChangedResults,
     pub(crate) me: NodeId,
     pub(crate) folder: PathBuf,
     /// The address at which other nodes and clients reach this node.

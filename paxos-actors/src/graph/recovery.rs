@@ -76,6 +76,7 @@ pub(super) fn recover(
     let GraphConfig { service, cluster, me, settings, .. } = config;
     service.check_runs(&cluster.service, cluster.service_version)?;
     let for_replica = log.for_replica();
+    let results = log.for_replica();
     let for_commands = log.for_replica();
     let memory_bytes = settings.log_memory_bytes.unwrap_or(LOG_MEMORY_BYTES);
     let (mut log, recovered, identity) =
@@ -96,7 +97,7 @@ pub(super) fn recover(
         let hooks = config.supervision.expects_restarts.then(hook_options);
         State::recover(
             config,
-            StateFiles { snapshots, gate: OpenedGate::open(for_replica, options, hooks)? },
+            StateFiles { snapshots, gate: OpenedGate::open(for_replica, options, hooks)?, results },
             &recovered,
             configurations.clone(),
             &forks,
@@ -139,6 +140,7 @@ pub(super) fn recover(
 struct StateFiles {
     snapshots: Box<dyn Disk + Send>,
     gate: OpenedGate,
+    results: Option<Box<dyn Disk + Send>>,
 }
 
 /// The recovered state, with which the learner, the state machine and the snapshot store start.
@@ -162,7 +164,7 @@ impl State {
     /// the log that follow it.
     fn recover(
         config: &GraphConfig,
-        StateFiles { snapshots, gate }: StateFiles,
+        StateFiles { snapshots, gate, results }: StateFiles,
         recovered: &Recovered,
         genesis: Configurations,
         forks: &ForkCheck,
@@ -203,6 +205,11 @@ impl State {
             Applier::new(replica, gate, schedule, EventBufferOptions::default(), log)?;
         applier.keep_events_in(config.supervision.events.clone());
         applier.learn(&mut learner, recovered, forks).map_err(OpenError::from)?;
+        if let Some(disk) = results {
+            applier
+                .keep_results_in(disk, log, config.on_changed_results)
+                .map_err(OpenError::from)?;
+        }
         service.check_runs(service.name, learner.configurations().newest().1.service_version)?;
         let database = folder.clone().map(|folder| {
             let commit_bytes = config.settings.commit_bytes.unwrap_or(COMMIT_BYTES);

@@ -55,6 +55,7 @@ use crate::runtime::environment::{Environment, Observer, Writes};
 use crate::runtime::failure::Failure;
 use crate::runtime::forks::Forks;
 use crate::runtime::gauges::Gauges;
+use crate::runtime::recent_results::RecentResults;
 use crate::runtime::router::{ActorAddresses, Router, SharedRouter, StateActors, StopSignal};
 use crate::runtime::snapshot_status::{ExportStatus, SnapshotStatus};
 use crate::runtime::upkeep::UpkeepHandle;
@@ -95,6 +96,9 @@ impl Graph {
             upkeep: upkeep.status().clone(),
             silent_until: acceptor.as_ref().map_or(Time(0), |acceptor| acceptor.silent_until()),
             exports,
+            results: RecentResults::new(
+                state.as_ref().map(|state| state.applier.replica().result_types()),
+            ),
             retained: log.retained().clone(),
             backups: KnownBackups::new(
                 clock.now(),
@@ -256,6 +260,7 @@ struct KnownAtStart {
     exports: watch::Receiver<ExportStatus>,
     retained: RetainedLog,
     backups: KnownBackups,
+    results: RecentResults,
 }
 
 impl Mailboxes {
@@ -326,6 +331,7 @@ impl Mailboxes {
             exports: known.exports,
             forks: Forks::new(config.me, run.forks.clone(), self.log.address().recipient()),
             backups: known.backups,
+            results: known.results,
             silent_until: known.silent_until,
         };
         (Arc::new(router), failures)

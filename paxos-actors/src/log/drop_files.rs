@@ -1,6 +1,6 @@
 //! The names and bytes of the files with which a replica takes part in drops.
 
-use paxos_core::internal::{DropLedger, SlotNote};
+use paxos_core::internal::SlotNote;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -41,8 +41,9 @@ pub(super) fn encode_note(file: &NoteFile) -> [u8; NOTE_BYTES] {
     bytes
 }
 
-pub(super) fn encode_ledger(ledger: &DropLedger) -> Vec<u8> {
-    let encoded = postcard::to_extend(ledger, vec![0; CHECKSUM_BYTES]);
+/// A checksum, followed by the content.
+pub(super) fn encode(content: &impl Serialize) -> Vec<u8> {
+    let encoded = postcard::to_extend(content, vec![0; CHECKSUM_BYTES]);
     let mut bytes = encoded.expect("plain data always encodes");
     set_checksum(&mut bytes);
     bytes

@@ -25,6 +25,11 @@ const TEMPORARY: &str = "identity.tmp";
 pub(super) const COMMANDS: &str = "commands";
 pub(super) const NEXT_COMMANDS: &str = "commands.tmp";
 
+/// The files with the first results of the replica.
+pub(super) const RESULTS: &str = "results";
+pub(super) const OLD_RESULTS: &str = "results.old";
+pub(super) const NEXT_RESULTS: &str = "results.tmp";
+
 /// The size of the first segment in bytes. It can be small, since the first start may switch to a
 /// segment of full size.
 const FIRST_SEGMENT: u64 = 4096;
@@ -131,6 +136,7 @@ pub fn format_for_rejoin(
 /// file of the replica.
 pub(crate) fn belongs_to_log(name: &str) -> bool {
     [IDENTITY, TEMPORARY, SNAPSHOTS, COMMANDS, NEXT_COMMANDS].contains(&name)
+        || [RESULTS, OLD_RESULTS, NEXT_RESULTS].contains(&name)
         || segment::is_log_file(name)
         || drop_files::is_about_drops(name)
 }

@@ -34,6 +34,7 @@ mod pending_syncs;
 mod read_check;
 mod read_times;
 mod recovery;
+pub(crate) mod results;
 pub(crate) mod retained;
 mod salvage;
 mod segment;

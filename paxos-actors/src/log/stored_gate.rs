@@ -180,7 +180,7 @@ impl StoredGate {
         if self.is_ledger_due
             && let Some(disk) = &mut self.disk
         {
-            let bytes = drop_files::encode_ledger(self.gate.ledger());
+            let bytes = drop_files::encode(self.gate.ledger());
             replace_file(&mut **disk, NEXT_LEDGER, LEDGER, &bytes)?;
             self.file.has_ledger = true;
         }

@@ -97,6 +97,11 @@ impl<S: StateMachine> NodeBuilder<S> {
         self.with(|plan| plan.settings.program.set_flag("never_drop", true))
     }
 
+    /// Turns on [`NodeSettings::allow_differences`], and keeps the other settings.
+    pub fn allow_differences(self) -> Self {
+        self.with(|plan| plan.settings.program.set_flag("allow_differences", true))
+    }
+
     /// Turns on [`NodeSettings::allow_volatile_data`], for a test in a temporary folder.
     pub fn allow_volatile_data(self) -> Self {
         self.with(|plan| plan.settings.program.set_flag("allow_volatile_data", true))
@@ -323,6 +328,11 @@ pub fn in_own_process<S: StateMachine>(
     process: OwnProcess,
 ) -> NodeBuilder<S> {
     node.with(|plan| plan.process = Some(process))
+}
+
+/// A node of `dev`. If an edit of the service changes earlier results, it only logs a warning.
+pub fn accepting_replays<S: StateMachine>(node: NodeBuilder<S>) -> NodeBuilder<S> {
+    node.with(|plan| plan.accepts_replays = true)
 }
 
 /// Like [`NodeBuilder::spawn`], on the current actix `System` and in other surroundings, such as

@@ -46,6 +46,8 @@ pub(super) struct NodePlan {
     pub(super) on_data_wait: Option<ReasonReport>,
     /// `None` if the node shares its process with an application.
     pub(super) process: Option<OwnProcess>,
+    /// Whether the node belongs to `dev`, which runs a service while it is edited.
+    pub(super) accepts_replays: bool,
 }
 
 /// Where a node learns its cluster, its id and its address.
@@ -210,6 +212,7 @@ impl NodePlan {
             },
             on_data_wait: None,
             process: None,
+            accepts_replays: false,
         }
     }
 }

@@ -7,13 +7,15 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use paxos_core::internal::{
-    ClusterId, LoggedVerdicts, drops_in_snapshot, original_snapshot, original_value,
+    ClusterId, LoggedVerdicts, ReplayCheck, ResultRecord, drops_in_snapshot, original_snapshot,
+    original_value,
 };
 use paxos_core::{Configurations, Slot, StateMachine, Value};
 use tempfile::TempDir;
 use thiserror::Error;
 
 use crate::actors::state::database::folder::database_of;
+use crate::applier::results::hash_state;
 use crate::config::start_error::StartError;
 use crate::database::Opener;
 use crate::database::{applied_position_of, head_of};
@@ -31,6 +33,7 @@ pub struct LogReplay {
     /// The bytes of values until the next commit.
     commit_in: usize,
     verdicts: LoggedVerdicts,
+    check: ReplayCheck,
     /// The folder of the database. It is dropped after the replica.
     folder: TempDir,
 }
@@ -40,18 +43,23 @@ pub struct LogReplay {
 #[error("{message}")]
 pub struct LogReplayError {
     message: String,
-    is_panic: bool,
+    exit_code: u8,
 }
 
 impl LogReplayError {
-    /// The exit code for a program: 70 after a panic of the service, and otherwise 74.
+    /// The exit code for a program: 70 after a panic of the service, 78 if the program changes
+    /// results, and otherwise 74.
     pub fn exit_code(&self) -> u8 {
-        if self.is_panic { 70 } else { 74 }
+        self.exit_code
+    }
+
+    pub(super) fn is_of_changed_results(&self) -> bool {
+        self.exit_code == 78
     }
 
     fn of_apply(error: ApplyError) -> Self {
         let ApplyError::Panicked(panic) = error else { return failed(StartError::from(error)) };
-        LogReplayError { message: panic.to_string(), is_panic: true }
+        LogReplayError { message: panic.to_string(), exit_code: 70 }
     }
 }
 
@@ -90,18 +98,33 @@ impl LogReplay {
         Ok(())
     }
 
+    /// Adds first results, which the replay must reach. It will apply all slots below `end`.
+    pub fn expect_results(&mut self, records: Vec<ResultRecord>, end: Slot) {
+        for record in records {
+            self.check.expect(record, self.replica.next());
+        }
+        self.check.will_reach(end);
+    }
+
     /// Applies the value of the next slot.
     ///
     /// # Errors
-    /// If the service or its database fails. The replay must not be used again.
+    /// If the service or its database fails, or if the results differ from the first ones. The
+    /// replay must not be used again.
     pub fn apply(&mut self, value: &Value) -> Result<(), LogReplayError> {
         let value = &*original_value(value);
         let slot = self.next_slot();
         self.replica.plan_drops(&Vec::from_iter(self.verdicts.drops_in(slot)));
         panics::offline(|| self.replica.apply(slot, value, None))
             .map_err(LogReplayError::of_apply)?;
+        if let Some(error) = self.replica.database().and_then(|database| database.take_error()) {
+            return Err(failed(error));
+        }
+        let result = self.replica.slot_result();
+        self.check
+            .on_slot(slot, result, || hash_state(&mut *self.replica))
+            .map_err(|changed| LogReplayError { message: changed.to_string(), exit_code: 78 })?;
         let Some(database) = self.replica.database() else { return Ok(()) };
-        database.take_error().map_or(Ok(()), Err).map_err(failed)?;
         self.commit_in = self.commit_in.saturating_sub(value.size().max(1));
         if self.commit_in == 0 || database.usable().is_ok_and(|database| database.wants_commit()) {
             self.commit().map_err(failed)?;
@@ -207,6 +230,7 @@ impl LogReplay {
 
     pub(super) fn new(replica: BoxedReplica, cluster: ClusterId, folder: TempDir) -> Self {
         LogReplay {
+            check: ReplayCheck::new(replica.result_types(), replica.next()),
             replica,
             cluster,
             commit_in: COMMIT_BYTES,
@@ -233,7 +257,7 @@ impl LogReplay {
 }
 
 pub(super) fn failed(why: impl Display) -> LogReplayError {
-    LogReplayError { message: why.to_string(), is_panic: false }
+    LogReplayError { message: why.to_string(), exit_code: 74 }
 }
 
 fn copy_folder(from: &Path, to: &Path) -> io::Result<()> {

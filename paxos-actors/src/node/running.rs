@@ -25,6 +25,7 @@ use super::thread_reserve::{HTTP_THREADS, TASK_THREADS, ThreadReserve};
 use super::wait_reporter::WaitReporter;
 use super::{address_watch, disk_watch, renewal};
 use crate::actors::state::database::folder::DatabaseFolder;
+use crate::applier::results::OnChangedResults;
 use crate::config::start_error::StartError;
 use crate::graph::{Graph, GraphConfig};
 #[cfg(feature = "http")]
@@ -131,7 +132,11 @@ impl RunningNode {
         let own = files.clone().unwrap_or_default();
         let folder =
             |opener| DatabaseFolder::new(data.clone(), config.cluster.cluster, opener, own);
+        let accepts = plan.accepts_replays || member.settings.node.allow_differences;
+        let on_changed_results =
+            if accepts { OnChangedResults::Accept } else { OnChangedResults::Refuse };
         let for_graph = GraphConfig {
+            on_changed_results,
             service,
             database: plan.opener.clone().or_else(service.opener).map(folder),
             address: config.address()?.to_owned(),

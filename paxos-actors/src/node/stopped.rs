@@ -3,13 +3,16 @@
 use std::fs::File;
 use std::path::{Path, PathBuf};
 
-use paxos_core::internal::{DropGate, ForkCheck, GateDecision, GateOptions, Recovered};
+use paxos_core::internal::{
+    DropGate, ForkCheck, GateDecision, GateOptions, Recovered, ResultRecord,
+};
 use paxos_core::{Configurations, Slot, StateMachine};
 
 use super::replay::{LogReplay, LogReplayError, failed};
 use crate::actors::state::database::folder::{CONVERTED, LIVE};
 use crate::config::folders::DATA;
 use crate::config::start_error::StartError;
+use crate::log::results::ResultFiles;
 use crate::log::stored_gate::StoredGate;
 use crate::log::{
     DataIdentity, Directory, DirectoryLock, Disk, FrameKey, IDENTITY, SNAPSHOTS, SnapshotContent,
@@ -26,6 +29,8 @@ pub struct StoppedNode {
     forks: ForkCheck,
     /// The error if the list of drops is lost.
     gate: Result<DropGate, String>,
+    /// The first results, which a replay must reach.
+    results: Vec<ResultRecord>,
     _lock: Option<DirectoryLock>,
 }
 
@@ -70,7 +75,10 @@ impl StoppedNode {
         options.consents = false;
         let stored = StoredGate::read(&mut Directory::new(data), options);
         let gate = stored.map(|stored| stored.gate().clone()).map_err(|error| error.to_string());
+        // A disk that cannot read these files may still have the rest.
+        let results = ResultFiles::read(&mut Directory::new(data)).unwrap_or_default();
         Ok(StoppedNode {
+            results,
             service,
             data: data.to_owned(),
             identity,
@@ -79,6 +87,11 @@ impl StoppedNode {
             gate,
             _lock,
         })
+    }
+
+    /// Lets [`salvage`](Self::salvage) accept other results than the node has recorded.
+    pub fn allow_differences(&mut self) {
+        self.results.clear();
     }
 
     /// The cluster and the node.
@@ -133,6 +146,7 @@ impl StoppedNode {
                 }
             }
             Some(Err(error)) => match of_snapshot() {
+                Err(changed) if changed.is_of_changed_results() => return Err(changed),
                 Ok(checked) if damage.is_empty() && checked.next_slot() >= known.min(end) => {
                     damage.push(format!("the database cannot be opened, and is not used: {error}"));
                     (checked, None)
@@ -190,6 +204,8 @@ impl StoppedNode {
         for (slot, (_, value)) in &chosen {
             gate.on_chosen(*slot, value);
         }
+        let known_end = chosen.last_key_value().map_or(Slot::FIRST, |(last, _)| last.next());
+        replay.expect_results(self.results.clone(), known_end.min(end));
         loop {
             let slot = replay.next_slot();
             if chosen.is_empty() {

@@ -83,6 +83,10 @@ pub enum Failure {
     /// This program would misread the data of the cluster, for this reason.
     #[error("the types of this program do not fit the cluster: {0}")]
     Types(String),
+    /// This program reaches other results for commands that have run before. The text names their
+    /// slots.
+    #[error("{0}")]
+    ChangedResults(String),
     /// The service has panicked. The text names the slot, the client and the variant.
     #[error("{0}")]
     Panicked(String),
@@ -127,6 +131,7 @@ impl Failure {
             | Failure::FilesChanged { .. } => 74,
             Failure::Undecodable(_)
             | Failure::Types(_)
+            | Failure::ChangedResults(_)
             | Failure::OldProgram { .. }
             | Failure::Refused { .. }
             | Failure::FormerLife(_)

@@ -36,6 +36,7 @@ pub(super) fn findings(router: &Router) -> Vec<HealthFinding> {
         forming(router).or_else(|| rejoin(router)),
         long_call(router),
         wrong_date(router),
+        allowed_differences(router),
     ];
     let finding = |(symptom, text)| HealthFinding::new(symptom, Some(router.me), text);
     let mut findings: Vec<_> = found.into_iter().flatten().map(finding).collect();
@@ -160,6 +161,12 @@ fn wrong_date(router: &Router) -> Option<(Symptom, String)> {
         ),
     };
     Some((Symptom::WrongDate, text))
+}
+
+fn allowed_differences(router: &Router) -> Option<(Symptom, String)> {
+    let text = "it runs with --allow-differences, so an edit of the service can change \
+        acknowledged results: restart it without that option";
+    router.setup.allows_differences.then(|| (Symptom::DifferencesAllowed, text.to_owned()))
 }
 
 fn no_leader(router: &Router) -> Option<(Symptom, String)> {

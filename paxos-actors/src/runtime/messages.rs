@@ -8,7 +8,7 @@ use actix::Message as ActixMessage;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use paxos_core::internal::{
-    CommandPlace, DropMessage, Origin, Outcome, PeerRun, SurveyAnswer, SurveyRound,
+    CommandPlace, DropMessage, Origin, Outcome, PeerRun, StateCopy, SurveyAnswer, SurveyRound,
 };
 use paxos_core::{
     Effect, Message, NodeId, Persist, Position, Rejection, Slot, Status, Time, TopicFilter, Value,
@@ -73,6 +73,13 @@ pub enum ApplyInput {
     /// The disk has no space for a peer's snapshot of every slot below this one: fetch it again
     /// later.
     FetchLater(Slot),
+    /// The answer to [`SnapshotInput::Hash`].
+    Hashed {
+        /// The first slot that the state has not applied.
+        next: Slot,
+        /// `None` if the service cannot decode the state.
+        hash: Option<u64>,
+    },
     /// The node shuts down.
     Shutdown,
 }
@@ -198,6 +205,8 @@ pub enum SnapshotInput {
         /// applies the values to the previous snapshot.
         state: Option<(Slot, Bytes)>,
     },
+    /// Hash a small state, so that the replica does not have to wait for that.
+    Hash(StateCopy),
     /// Send a chunk of a snapshot to a client.
     SendToClient {
         /// The client.

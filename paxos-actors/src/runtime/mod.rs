@@ -17,6 +17,7 @@ pub(crate) mod lag;
 pub(crate) mod leadership;
 pub mod messages;
 pub(crate) mod peers;
+pub(crate) mod recent_results;
 pub(crate) mod rejoins;
 pub(crate) mod router;
 pub(crate) mod service;

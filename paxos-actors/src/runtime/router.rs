@@ -33,6 +33,7 @@ use crate::runtime::messages::{
     SnapshotInput, SnapshotRequest,
 };
 use crate::runtime::peers::Peers;
+use crate::runtime::recent_results::RecentResults;
 use crate::runtime::snapshot_status::{ExportStatus, SnapshotStatus};
 use crate::runtime::upkeep::{ForUpkeep, StoreLease, UpkeepHandle};
 
@@ -66,6 +67,7 @@ pub struct Router {
     /// The nodes that have stopped serving, because their histories have forked.
     pub(crate) forks: Forks,
     pub(crate) backups: KnownBackups,
+    pub(crate) results: RecentResults,
     /// See [`Acceptor::silent_until`](paxos_core::Acceptor::silent_until).
     pub(crate) silent_until: Time,
     pub(crate) setup: RunSetup,
@@ -78,6 +80,8 @@ pub(crate) struct RunSetup {
     pub(crate) address: String,
     /// Its settings, without measurements.
     pub(crate) network: NetworkDetails,
+    /// See [`NodeSettings::allow_differences`](crate::config::NodeSettings::allow_differences).
+    pub(crate) allows_differences: bool,
     /// The version of the service that the node would offer without `hold_upgrade`.
     pub(crate) held_version: Option<u32>,
     pub(crate) started: Time,

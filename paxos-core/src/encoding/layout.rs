@@ -53,6 +53,23 @@ impl TypeLayout {
     /// The first change by which `new` would misread bytes of this layout. Renames and further
     /// variants at the end are safe. `place` names the type if it has no name.
     pub(crate) fn conflict(&self, new: &Self, place: &str, counts: FieldCounts) -> Option<String> {
+        self.find_change(new, place, |old, new| old.change(new, counts))
+    }
+
+    /// Whether the types differ at most by further variants at the end of an enum. Equal values
+    /// then have equal hashes.
+    pub(crate) fn has_same_fields(&self, new: &Self) -> bool {
+        let differs = |old: &Shape, new: &Shape| (!old.has_same_parts(new)).then(String::new);
+        self.find_change(new, "", differs).is_none()
+    }
+
+    /// Compares each pair of shapes that have the same position in the two types.
+    fn find_change(
+        &self,
+        new: &Self,
+        place: &str,
+        compare: impl Fn(&Shape, &Shape) -> Option<String>,
+    ) -> Option<String> {
         let mut compared = BTreeSet::new();
         let mut pending = vec![(0, 0, place.to_owned())];
         while let Some((old_index, new_index, place)) = pending.pop() {
@@ -62,7 +79,7 @@ impl TypeLayout {
                 continue;
             }
             let place = if new.name.is_empty() { &place } else { &new.name };
-            if let Some(change) = old.change(new, counts) {
+            if let Some(change) = compare(old, new) {
                 return Some(format!("in `{place}`, {change}"));
             }
             if old.kind != new.kind {
@@ -82,6 +99,19 @@ impl TypeLayout {
 impl Shape {
     fn has_aliases(&self) -> bool {
         self.names.len() > self.parts.len()
+    }
+
+    fn has_same_parts(&self, new: &Shape) -> bool {
+        match (self.kind, new.kind) {
+            (ShapeKind::Enum, ShapeKind::Enum) => {
+                self.names.iter().zip(&new.names).all(|(old, new)| old == new)
+            }
+            (old_kind, new_kind) => {
+                old_kind == new_kind
+                    && self.names == new.names
+                    && self.parts.len() == new.parts.len()
+            }
+        }
     }
 
     fn change(&self, new: &Shape, counts: FieldCounts) -> Option<String> {

@@ -47,7 +47,15 @@ impl Survey {
         encoding: Encoding,
         depth_max: usize,
     ) -> Result<Self, EncodingError> {
-        Walk::<false>::through(value, encoding, depth_max)
+        Walk::<false>::new::<T>(encoding, depth_max).through(value)
+    }
+
+    /// False if the value is certainly too large or too deep, or has no encoding. The walk ends
+    /// after `bytes_max` parts, so it is quick for a value of any size.
+    pub(crate) fn may_fit<T: Serialize>(value: &T, depth_max: usize, bytes_max: usize) -> bool {
+        let walk = Walk::<false>::new::<T>(Encoding::SelfDescribing, depth_max);
+        let survey = Walk { parts_left: bytes_max, ..walk }.through(value);
+        survey.is_ok_and(|survey| survey.string_bytes <= bytes_max)
     }
 
     /// Like [`Survey::check`], and also computes the hash.
@@ -56,7 +64,7 @@ impl Survey {
         encoding: Encoding,
         depth_max: usize,
     ) -> Result<Self, EncodingError> {
-        Walk::<true>::through(value, encoding, depth_max)
+        Walk::<true>::new::<T>(encoding, depth_max).through(value)
     }
 }
 
@@ -67,6 +75,13 @@ impl ContentHash {
     /// If the value cannot be serialized.
     pub fn of_value<T: Serialize + ?Sized>(value: &T) -> Result<Self, EncodingError> {
         Ok(Survey::with_hash(value, Encoding::SelfDescribing, usize::MAX)?.hash)
+    }
+
+    /// Like [`ContentHash::of_value`], but a field counts by its name, and not at all while it is
+    /// empty. So a type can gain a field, and its values keep their hashes.
+    pub(crate) fn of_named_fields<T: Serialize>(value: &T) -> Result<Self, EncodingError> {
+        let walk = Walk::<true>::new::<T>(Encoding::SelfDescribing, usize::MAX);
+        Ok(Walk { names_fields: true, ..walk }.through(value)?.hash)
     }
 
     /// Whether the two values are equal, except perhaps for the order within sequences.
@@ -123,6 +138,10 @@ struct Walk<const HASHES: bool> {
     somes: usize,
     /// The type of the current value.
     current: Name,
+    /// A walk without hashes fails after this many parts.
+    parts_left: usize,
+    /// See [`ContentHash::of_named_fields`]. Variants, `Some` and elements then count as content.
+    names_fields: bool,
 }
 
 type Name = &'static str;
@@ -139,12 +158,8 @@ impl ser::Error for Stop {
 }
 
 impl<const HASHES: bool> Walk<HASHES> {
-    fn through<T: Serialize + ?Sized>(
-        value: &T,
-        encoding: Encoding,
-        depth_max: usize,
-    ) -> Result<Survey, EncodingError> {
-        let mut walk = Self {
+    fn new<T: ?Sized>(encoding: Encoding, depth_max: usize) -> Self {
+        Self {
             survey: Survey::default(),
             encoding,
             depth: 0,
@@ -152,9 +167,39 @@ impl<const HASHES: bool> Walk<HASHES> {
             nils: 0,
             somes: 0,
             current: type_name::<T>(),
-        };
-        value.serialize(&mut walk).map_err(EncodingError::about::<T>)?;
-        Ok(walk.survey)
+            parts_left: usize::MAX,
+            names_fields: false,
+        }
+    }
+
+    fn through<T: Serialize + ?Sized>(mut self, value: &T) -> Result<Survey, EncodingError> {
+        value.serialize(&mut self).map_err(EncodingError::about::<T>)?;
+        Ok(self.survey)
+    }
+
+    /// Adds what precedes the parts of a `Some` or a variant.
+    fn tag(&mut self, number: u64) {
+        self.add(number);
+        self.count_structure();
+    }
+
+    fn count_structure(&mut self) {
+        if HASHES {
+            self.survey.content += u64::from(self.names_fields);
+        }
+    }
+
+    /// Begins a field that counts by its name. Returns the hash and the content before it.
+    fn begin_named_field(&mut self) -> (ContentHash, u64) {
+        (std::mem::take(&mut self.survey.hash), self.survey.content)
+    }
+
+    fn end_named_field(&mut self, name: Name, (before, content): (ContentHash, u64)) {
+        let field = std::mem::replace(&mut self.survey.hash, before);
+        if self.survey.content > content {
+            let name = ContentHash::of(XxHash3_64::oneshot(name.as_bytes()));
+            self.survey.hash = before.plus(name.then(field));
+        }
     }
 
     fn add(&mut self, number: u64) {
@@ -175,6 +220,10 @@ impl<const HASHES: bool> Walk<HASHES> {
     fn descend<T: Serialize + ?Sized>(&mut self, part: &T) -> Result<(), Stop> {
         if self.depth == self.depth_max {
             return Err(Stop(EncodingError::too_deep(self.depth_max).into()));
+        }
+        if !HASHES {
+            let too_large = || Stop(EncodingError::new("it has too many parts").into());
+            self.parts_left = self.parts_left.checked_sub(1).ok_or_else(too_large)?;
         }
         self.current = type_name::<T>();
         self.depth += 1;
@@ -274,7 +323,7 @@ impl<'a, const HASHES: bool> Serializer for &'a mut Walk<HASHES> {
 
     fn serialize_some<T: Serialize + ?Sized>(self, part: &T) -> Result<(), Stop> {
         let somes = self.somes + 1;
-        self.add(1);
+        self.tag(1);
         self.somes = somes;
         self.descend(part)
     }
@@ -303,7 +352,7 @@ impl<'a, const HASHES: bool> Serializer for &'a mut Walk<HASHES> {
         _: Name,
         part: &T,
     ) -> Result<(), Stop> {
-        self.add(index.into());
+        self.tag(index.into());
         self.descend(part)
     }
 
@@ -357,7 +406,7 @@ impl<'a, const HASHES: bool> Serializer for &'a mut Walk<HASHES> {
         _: Name,
         length: usize,
     ) -> Result<Fields<'a, HASHES>, Stop> {
-        self.add(index.into());
+        self.tag(index.into());
         self.serialize_struct(name, length)
     }
 
@@ -377,6 +426,7 @@ struct Collection<'a, const HASHES: bool> {
 impl<const HASHES: bool> Collection<'_, HASHES> {
     fn end_element<T: Serialize + ?Sized>(&mut self, last_part: &T) -> Result<(), Stop> {
         self.walk.descend(last_part)?;
+        self.walk.count_structure();
         if HASHES {
             // After one multiplication, the sums of small numbers could still be equal.
             let element = std::mem::take(&mut self.walk.survey.hash).then(ContentHash::of(0));
@@ -433,35 +483,53 @@ struct Fields<'a, const HASHES: bool> {
 }
 
 impl<const HASHES: bool> Fields<'_, HASHES> {
+    fn add<T: Serialize + ?Sized>(&mut self, name: Option<Name>, field: &T) -> Result<(), Stop> {
+        let name = name.filter(|_| HASHES && self.walk.names_fields);
+        let begun = name.map(|name| (name, self.walk.begin_named_field()));
+        self.walk.descend(field)?;
+        if let Some((name, before)) = begun {
+            self.walk.end_named_field(name, before);
+        }
+        Ok(())
+    }
+
+    fn finish(self) -> Result<(), Stop> {
+        // Without this, two structs in a tuple could exchange their named fields.
+        if HASHES && self.walk.names_fields {
+            self.walk.add(0);
+        }
+        Ok(())
+    }
+
     fn skip(&mut self, field: Name) -> Result<(), Stop> {
         if self.walk.encoding.is_compact() {
             let form = format!("`skip_serializing_if` on the field `{field}` of `{}`", self.name);
             return Err(Stop(EncodingError::needs_names(form).into()));
         }
-        self.walk.leaf(u64::MAX, false)
+        if self.walk.names_fields { Ok(()) } else { self.walk.leaf(u64::MAX, false) }
     }
 }
 
 /// Implements a trait that receives the fields of a value.
 macro_rules! fields {
-    ($fields:ident, $method:ident $(, $name:ty)?) => {
+    ($fields:ident, $method:ident $(, $name:ident)?) => {
         impl<const HASHES: bool> ser::$fields for Fields<'_, HASHES> {
             type Ok = ();
             type Error = Stop;
 
-            fn $method<T>(&mut self, $(_: $name,)? field: &T) -> Result<(), Stop>
+            fn $method<T>(&mut self, $($name: Name,)? field: &T) -> Result<(), Stop>
             where
                 T: Serialize + ?Sized,
             {
-                self.walk.descend(field)
+                self.add(None$(.or(Some($name)))?, field)
             }
 
-            $(fn skip_field(&mut self, field: $name) -> Result<(), Stop> {
-                self.skip(field)
+            $(fn skip_field(&mut self, $name: Name) -> Result<(), Stop> {
+                self.skip($name)
             })?
 
             fn end(self) -> Result<(), Stop> {
-                Ok(())
+                self.finish()
             }
         }
     };
@@ -470,5 +538,5 @@ macro_rules! fields {
 fields!(SerializeTuple, serialize_element);
 fields!(SerializeTupleStruct, serialize_field);
 fields!(SerializeTupleVariant, serialize_field);
-fields!(SerializeStruct, serialize_field, Name);
-fields!(SerializeStructVariant, serialize_field, Name);
+fields!(SerializeStruct, serialize_field, name);
+fields!(SerializeStructVariant, serialize_field, name);

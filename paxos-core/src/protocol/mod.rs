@@ -15,6 +15,7 @@ pub(crate) mod log_page;
 pub(crate) mod logged_slots;
 pub mod message;
 pub mod record;
+pub(crate) mod results;
 pub(crate) mod round_id;
 pub mod routing;
 mod trace;

@@ -9,6 +9,7 @@ pub(crate) mod keys;
 pub(crate) mod overdue;
 mod persistence;
 mod recent_batches;
+pub(crate) mod results;
 pub(crate) mod snapshot;
 pub(crate) mod streams;
 pub(crate) mod types;
@@ -88,6 +89,10 @@ pub struct Replica<S> {
     compact: CompactData,
     /// The sum of the hashes of all replies and digests that this instance has computed.
     replies: ContentHash,
+    /// The part of that sum that comes from [`Context::add_to_digest`].
+    writes: u64,
+    /// The sum that [`Replica::slot_result`] uses, before the last slot.
+    sum_before_slot: u64,
     /// See [`Replica::replayed`].
     replayed: Vec<usize>,
 }
@@ -149,6 +154,8 @@ impl<S: StateMachine> Replica<S> {
             overdue: None,
             compact: CompactData::default(),
             replies: ContentHash::default(),
+            writes: 0,
+            sum_before_slot: 0,
             replayed: Vec::new(),
         }
     }
@@ -323,6 +330,7 @@ impl<S: StateMachine> Replica<S> {
             return Err(Undecodable { slot });
         }
         self.replayed.clear();
+        self.sum_before_slot = self.result_sum();
         let framework = self.framework;
         let version = self.version_in(slot);
         let mut applied = match value {
@@ -524,7 +532,9 @@ impl<S: StateMachine> Replica<S> {
 
     fn add_digest(&mut self, context: &Context<'_>) {
         if context.digest != 0 {
-            self.replies = self.replies.plus(ContentHash::of(context.digest).then(place(context)));
+            let hash = ContentHash::of(context.digest).then(place(context));
+            self.replies = self.replies.plus(hash);
+            self.writes = self.writes.wrapping_add(hash.exact);
         }
     }
 

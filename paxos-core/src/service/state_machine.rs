@@ -413,6 +413,10 @@ pub trait StateMachine: Default + Serialize + DeserializeOwned + Send + 'static 
     /// An unchanged digest then shows that a call of `on_timer` has changed nothing.
     #[doc(hidden)]
     const DIGESTS_ALL_WRITES: bool = false;
+
+    /// Two programs have equal digests for equal writes only if this number is equal.
+    #[doc(hidden)]
+    const DIGEST_VERSION: u32 = 0;
 }
 
 /// The bytes are not a valid snapshot.

@@ -19,21 +19,15 @@ pub(super) struct StateEncoder<'a, S> {
 }
 
 impl<'a, S: StateMachine> StateEncoder<'a, S> {
-    const DEPTH_MAX: usize = if S::ENCODING.is_compact() {
-        compact::STATE_DEPTH_MAX
-    } else {
-        self_describing::STATE_DEPTH_MAX
-    };
-
     /// `None` if the encoding does not support the state.
     pub(super) fn new(state: &'a S) -> Option<Self> {
-        let survey = Survey::check(state, S::ENCODING, Self::DEPTH_MAX).ok()?;
+        let survey = Survey::check(state, S::ENCODING, depth_max::<S>()).ok()?;
         Some(StateEncoder { state, survey })
     }
 
     /// Like [`StateEncoder::new`], with a survey that has the hash and the content.
     pub(super) fn with_hash(state: &'a S) -> Option<Self> {
-        let survey = Survey::with_hash(state, S::ENCODING, Self::DEPTH_MAX).ok()?;
+        let survey = Survey::with_hash(state, S::ENCODING, depth_max::<S>()).ok()?;
         Some(StateEncoder { state, survey })
     }
 
@@ -58,6 +52,15 @@ impl<'a, S: StateMachine> StateEncoder<'a, S> {
         written.map_err(io::Error::other)?;
         output.into_inner()?;
         Ok(counter.bytes)
+    }
+}
+
+/// The deepest nesting of a state that the encoding of its service supports.
+pub(super) const fn depth_max<S: StateMachine>() -> usize {
+    if S::ENCODING.is_compact() {
+        compact::STATE_DEPTH_MAX
+    } else {
+        self_describing::STATE_DEPTH_MAX
     }
 }
 

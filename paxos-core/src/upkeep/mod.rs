@@ -19,6 +19,7 @@ pub(crate) mod divergence;
 mod drop_relay;
 pub(crate) mod lease_tuner;
 mod links;
+pub(crate) mod replay_check;
 pub(crate) mod replica_report;
 pub mod routing;
 pub(crate) mod status;

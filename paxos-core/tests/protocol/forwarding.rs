@@ -29,6 +29,7 @@ impl StateMachine for Complete {
     const STREAMS_SNAPSHOTS: bool = false;
     const HAS_PLAIN_FILES: bool = true;
     const DIGESTS_ALL_WRITES: bool = true;
+    const DIGEST_VERSION: u32 = 7;
 
     fn apply(&mut self, _: &mut Context<'_>, command: u8) -> String {
         format!("apply {command}")
@@ -151,6 +152,7 @@ fn results<S: StateMachine<Command = u8, Query = u16>>() -> BTreeMap<&'static st
         ("STREAMS_SNAPSHOTS", json(S::STREAMS_SNAPSHOTS)),
         ("HAS_PLAIN_FILES", json(S::HAS_PLAIN_FILES)),
         ("DIGESTS_ALL_WRITES", json(S::DIGESTS_ALL_WRITES)),
+        ("DIGEST_VERSION", json(S::DIGEST_VERSION)),
         ("apply", json(new().apply(context, 3))),
         ("try_apply", json(new().try_apply(context, 3))),
         ("query", json(new().query(4))),

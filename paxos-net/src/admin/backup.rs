@@ -1,9 +1,10 @@
 //! The calls of backups, which read snapshots and the log. They need an admin's certificate.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
-use paxos_core::internal::{Descent, HistoryMark, Manifest};
+use paxos_core::internal::{Descent, HistoryMark, Manifest, ResultRecord};
 use paxos_core::service::batch::COMMAND_MAX;
 use paxos_core::{NodeId, Slot, Value};
 use tokio::task::JoinSet;
@@ -133,6 +134,21 @@ impl LogConnection {
             }
         }
         Err(unexpected())
+    }
+
+    /// Hashes of the results of some of these slots. A node has only the newest ones.
+    ///
+    /// # Errors
+    /// See [`ClientError`]. Nodes of release 0.5.0 do not support the call.
+    pub async fn read_results(
+        &self,
+        slots: Range<Slot>,
+        timeout: Duration,
+    ) -> Result<Vec<ResultRecord>, ClientError> {
+        match ask_over(&self.wire, Call::ReadResults(slots), Instant::now() + timeout).await? {
+            Response::Results(records) => Ok(records),
+            _ => Err(unexpected()),
+        }
     }
 
     /// How the applied slots of a node relate to a log; `None` if the node has fewer.

@@ -153,6 +153,8 @@ pub enum Symptom {
     HookFails,
     /// The cluster is new, and refuses clients until all its listed peers vote.
     Forming,
+    /// The node accepts a program that changes the results of earlier commands.
+    DifferencesAllowed,
 
     // Only `doctor` finds the following symptoms. No node sends them.
     /// The list of peers leads to more than one cluster.
@@ -252,13 +254,14 @@ impl Symptom {
         Self::AwaitsVerdict,
         Self::HookFails,
         Self::Forming,
+        Self::DifferencesAllowed,
     ];
 
     fn severity(self) -> Severity {
         use Symptom::*;
         match self {
             DiskSlow | SnapshotDamaged | Certificate | WrongDate | BackupGone | BackupLags
-            | BackupFails | BackupClock | CommandDropped => Severity::Warning,
+            | BackupFails | BackupClock | CommandDropped | DifferencesAllowed => Severity::Warning,
             SeveralClusters | Moved | AddressOutdated | CertificateUnusable | OtherService
             | OldProgram | WrongClock | DataLost | FilesUnusable | FrequentElections
             | TightTimers | ShortLease | PacketLoss | FarLeader | SettingsDiffer => {

@@ -8,7 +8,7 @@ use paxos_core::{Slot, Time, Value};
 use crate::actors::state::NodeStore;
 use crate::applier::host::{ApplyHost, ApplyOutput, ApplyTimer};
 use crate::applier::store::StateStore;
-use crate::runtime::messages::{AppliedDrops, GatewayInput};
+use crate::runtime::messages::{AppliedDrops, GatewayInput, SnapshotInput};
 use crate::runtime::router::SharedRouter;
 use crate::runtime::service::{AnyReplica, ApplyError, SlotWatch};
 
@@ -42,6 +42,10 @@ impl ApplyHost for ActorHost {
                     state.snapshot_drops.do_send(AppliedDrops(places));
                 }
             }
+            ApplyOutput::HashState(copy) => {
+                router.send_to_snapshot_store(SnapshotInput::Hash(copy));
+            }
+            ApplyOutput::Results(points) => router.results.add(points),
             ApplyOutput::Answering(ticket) => router.backpressure.set_answering(ticket),
             ApplyOutput::Answers { ticket, next, answers } => {
                 router.actors.gateway.do_send(GatewayInput::Answered { ticket, next, answers });

@@ -173,6 +173,9 @@ impl ApplyActor {
                 send_replies(self.applier.watches_mut().reject_watchers(why));
                 return Ok(());
             }
+            ApplyInput::Hashed { next, hash } => {
+                return self.applier.on_hashed(next, hash, &mut self.node);
+            }
             ApplyInput::Effects(effects) => batches = self.perform(effects)?,
             ApplyInput::RequestSnapshot if self.router.snapshots.needs_repair() => {
                 self.snapshot_schedule().request_again();
@@ -350,7 +353,7 @@ impl ApplyActor {
     fn shut_down(&mut self, context: &mut Context<Self>) {
         if !std::mem::replace(&mut self.has_ended, true)
             && !self.router.stop.is_aborted()
-            && let Err(error) = self.applier.parts().gate.close()
+            && let Err(error) = self.applier.close(&mut self.node)
         {
             tracing::warn!(target: LOG_TARGET, %error, "cannot sync the progress of the replica");
         }

@@ -14,9 +14,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use paxos_core::internal;
 use paxos_core::internal::{
-    Applied, CommandPlace, CommandVariants, DropHistory, Lineage, LogDigest, OverdueTimer, Replica,
-    ReplicaSummary, Restored, ServiceTypes, SnapshotEncoder, SnapshotSource, StateDigest,
-    Undecodable, decode_request, marks, service_of_snapshot,
+    Applied, ChangedResults, CommandPlace, CommandVariants, DropHistory, Lineage, LogDigest,
+    OverdueTimer, Replica, ReplicaSummary, Restored, ResultTypes, ServiceTypes, SlotResult,
+    SnapshotEncoder, SnapshotSource, StateCopy, StateDigest, Undecodable, decode_request, marks,
+    service_of_snapshot,
 };
 use paxos_core::{
     Access, Configurations, FrameworkVersion, KeyLimits, KeyUsage, LocalMessage, Rejection,
@@ -107,6 +108,8 @@ pub enum ApplyError {
     Undecodable(Undecodable),
     /// The types of the program differ from those of the cluster, in this way.
     Types(String),
+    /// A slot has run before, with other results.
+    ChangedResults(ChangedResults),
     /// The service has panicked.
     Panicked(panics::SlotPanic),
     /// The database has failed.
@@ -135,6 +138,7 @@ impl From<ApplyError> for StartError {
         match error {
             ApplyError::Undecodable(slot) => Self::Undecodable(slot),
             ApplyError::Types(reason) => Self::Types(reason),
+            ApplyError::ChangedResults(changed) => Self::ChangedResults(changed.to_string()),
             ApplyError::Panicked(report) => Self::Panicked(report.to_string()),
             ApplyError::Database(error) => Self::Database(error),
             ApplyError::Disk(error) => Self::Open(OpenError::Log(error.into())),
@@ -148,6 +152,7 @@ impl From<ApplyError> for Failure {
         match error {
             ApplyError::Undecodable(slot) => Self::Undecodable(slot),
             ApplyError::Types(reason) => Self::Types(reason),
+            ApplyError::ChangedResults(changed) => Self::ChangedResults(changed.to_string()),
             ApplyError::Panicked(report) => Self::Panicked(report.to_string()),
             ApplyError::Database(error) => Self::Database(error),
             ApplyError::Disk(error) => Self::Log(error.into()),
@@ -170,6 +175,9 @@ pub trait AnyReplica: Any + Send {
     fn log_bytes(&self) -> Option<u64>;
     fn log_digest(&self) -> LogDigest;
     fn state_digest(&self) -> StateDigest;
+    fn result_types(&self) -> ResultTypes;
+    fn slot_result(&self) -> SlotResult;
+    fn copy_state(&mut self, bytes_max: usize) -> Option<StateCopy>;
     fn summary(&self) -> ReplicaSummary;
     fn key_limits(&self) -> KeyLimits;
     fn key_usage(&self) -> KeyUsage;
@@ -242,6 +250,18 @@ impl<S: StateMachine> AnyReplica for Replica<S> {
 
     fn state_digest(&self) -> StateDigest {
         Replica::state_digest(self)
+    }
+
+    fn result_types(&self) -> ResultTypes {
+        Self::result_types()
+    }
+
+    fn slot_result(&self) -> SlotResult {
+        Replica::slot_result(self)
+    }
+
+    fn copy_state(&mut self, bytes_max: usize) -> Option<StateCopy> {
+        panics::catch(|| Replica::copy_state(self, bytes_max)).ok().flatten()
     }
 
     fn summary(&self) -> ReplicaSummary {

@@ -152,6 +152,8 @@ impl<S: StateMachine> Replica<S> {
             overdue: None,
             compact: CompactData::default(),
             replies: ContentHash::default(),
+            writes: 0,
+            sum_before_slot: 0,
             replayed: Vec::new(),
         };
         replica.compact.exists = encoding.is_compact();

@@ -1,11 +1,12 @@
 //! The messages between a client and a node: the hello, requests and responses.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use bytes::Bytes;
 use paxos_core::internal::{
     ClusterId, CommandPlace, Descent, FILTER_BYTES_MAX, FILTERS_MAX, HistoryMark, LeaseChange,
-    Life, Manifest, Operation, Outcome, Page, payload,
+    Life, Manifest, Operation, Outcome, Page, ResultRecord, payload,
 };
 use paxos_core::{KeyLimitsChange, NodeId, Position, ReadLevel, Rejection, Slot, TopicFilter};
 use serde::{Deserialize, Serialize};
@@ -145,6 +146,9 @@ pub enum Call {
         /// The bytes of its JSON that the caller has.
         offset: usize,
     },
+    /// Return hashes of the results of these slots, if the node still has them. Only an admin may
+    /// ask.
+    ReadResults(Range<Slot>),
 }
 
 impl Call {
@@ -163,6 +167,7 @@ impl Call {
                 | Call::CompareHistory(_)
                 | Call::ForgetBackups
                 | Call::ReadFailure { .. }
+                | Call::ReadResults(_)
         )
     }
 
@@ -182,6 +187,7 @@ impl Call {
                 | Call::CompareHistory(_)
                 | Call::ForgetBackups
                 | Call::ReadFailure { .. }
+                | Call::ReadResults(_)
         )
     }
 
@@ -348,6 +354,8 @@ pub enum Response {
     Forgotten(Vec<u64>),
     /// The answer to [`Call::ReadFailure`]; `None` if the node has no such report.
     Failure(Option<Box<FailurePage>>),
+    /// The answer to [`Call::ReadResults`]. It may cover only the first of the slots.
+    Results(Vec<ResultRecord>),
 }
 
 /// Why a request had no effect.

@@ -100,7 +100,7 @@ pub const PATHS: [(&str, &str, Option<&str>, OpenTo); 16] = [
 ];
 
 /// No call of an admin changes the cluster.
-fn calls(membership: Membership) -> [(Call, OpenTo); 22] {
+fn calls(membership: Membership) -> [(Call, OpenTo); 23] {
     let log = serde_json::from_str(r#"{"next": 1, "epochs": []}"#).unwrap();
     let command = Encoding::SelfDescribing.encode(&Command::Post).unwrap().into();
     let query = Encoding::SelfDescribing.encode(&()).unwrap().into();
@@ -122,6 +122,7 @@ fn calls(membership: Membership) -> [(Call, OpenTo); 22] {
             Admins,
         ),
         (Call::CompareHistory(log), Admins),
+        (Call::ReadResults(Slot(1)..Slot(2)), Admins),
         (Call::ForgetBackups, Admins),
         (Call::Details, Operators),
         (Call::Heartbeats(0), Operators),

@@ -8,19 +8,14 @@ use paxos_actors::{DiskStateMachine, OnDisk};
 use paxos_core::StateMachine;
 
 use super::files::CheckedBackup;
-use super::moment::LogMoment;
 use super::restore_source::RestoreSource;
+use super::rewind::ReplayOptions;
 use crate::cli::exit::{Exit, Fault};
 use crate::cli::output::Output;
 use crate::cli::progress::Progress;
 
-type ReadState = dyn Fn(
-    RestoreSource,
-    &Path,
-    Option<LogMoment>,
-    &Path,
-    &Output,
-) -> anyhow::Result<CheckedBackup>;
+type ReadState =
+    dyn Fn(RestoreSource, &Path, ReplayOptions, &Path, &Output) -> anyhow::Result<CheckedBackup>;
 
 /// Takes the place of [`RestoreSource::read`]. The first path names the source in errors.
 pub(crate) struct StateConversion {
@@ -33,14 +28,14 @@ impl StateConversion {
     ) -> Self {
         let read = move |source: RestoreSource,
                          path: &Path,
-                         until,
+                         replay,
                          scratch: &Path,
                          output: &Output| {
             // A log must be applied by the service that has written it.
             let backup = if source.has_database() {
-                source.read::<OnDisk<D>>(until, scratch, output)?
+                source.read::<OnDisk<D>>(replay, scratch, output)?
             } else {
-                source.read::<Old>(until, scratch, output)?
+                source.read::<Old>(replay, scratch, output)?
             };
             if backup.content.export_offset.is_some() {
                 return Ok(backup);

@@ -16,6 +16,7 @@ use super::download_of;
 use super::files::{CheckedBackup, keep_file_out_of_git};
 use super::moment::LogMoment;
 use super::restore_source::read_state;
+use super::rewind::ReplayOptions;
 use crate::cli::exit::{Exit, Fault};
 use crate::cli::options::Common;
 use crate::cli::output::Output;
@@ -37,6 +38,10 @@ pub(crate) struct ExportCommand {
     #[arg(long, value_name = "SLOT|DATE", requires = "from")]
     until: Option<LogMoment>,
 
+    /// Continue even if this program changes the results of commands in the log
+    #[arg(long, requires = "from")]
+    allow_differences: bool,
+
     #[command(flatten)]
     common: Common,
 }
@@ -53,8 +58,10 @@ impl ExportCommand {
         let folder = self.folder_of_new_file()?;
         let staging = claim_folder(&folder, "export")?;
         let scratch = staging.path();
+        let replay =
+            ReplayOptions { until: self.until, allows_differences: self.allow_differences };
         let CheckedBackup { manifest, content, mut snapshot } = match &self.from {
-            Some(backup) => read_state::<S>(backup, self.until, scratch, output)?,
+            Some(backup) => read_state::<S>(backup, replay, scratch, output)?,
             None => self.download::<S>(scratch, output)?,
         };
         if content.export_offset.is_none() {

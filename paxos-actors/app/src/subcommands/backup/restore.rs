@@ -19,6 +19,7 @@ use super::files::CheckedBackup;
 use super::moment::{DatedSlot, LogMoment};
 use super::plain_file::{self, RestoreInput};
 use super::restore_source::RestoreSource;
+use super::rewind::ReplayOptions;
 use super::trial;
 use crate::cli::app::block_on;
 use crate::cli::exit::{Exit, Fault};
@@ -45,6 +46,10 @@ pub struct RestoreCommand {
     /// For a folder of `backup --follow`. A data directory takes only a slot.
     #[arg(long, value_name = "SLOT|DATE")]
     until: Option<LogMoment>,
+
+    /// Continue even if this program changes the results of commands in the log
+    #[arg(long)]
+    allow_differences: bool,
 
     /// For a SQLite file or a dump: the version of the service whose schema it has
     #[arg(long, value_name = "N", conflicts_with = "until")]
@@ -212,9 +217,11 @@ impl RestoreCommand {
             }
             RestoreInput::Other => RestoreSource::open(&self.backup, scratch, output)?,
         };
+        let replay =
+            ReplayOptions { until: self.until, allows_differences: self.allow_differences };
         let backup = match conversion {
-            Some(conversion) => (conversion.read_state)(source, name, self.until, scratch, output),
-            None => source.read::<S>(self.until, scratch, output),
+            Some(conversion) => (conversion.read_state)(source, name, replay, scratch, output),
+            None => source.read::<S>(replay, scratch, output),
         }?;
         let reached = backup.position();
         Ok((backup, StateOrigin::Backup(reached)))

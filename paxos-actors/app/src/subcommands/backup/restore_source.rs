@@ -13,7 +13,7 @@ use super::files::{CheckedBackup, Counted};
 use super::folder::BackupFolder;
 use super::moment::LogMoment;
 use super::place::BackupPlace;
-use super::rewind::{check_version, state_at};
+use super::rewind::{ReplayOptions, check_version, state_at};
 use crate::cli::exit::{Exit, Fault};
 use crate::cli::output::Output;
 use crate::cli::progress::Progress;
@@ -30,11 +30,11 @@ pub(super) enum RestoreSource {
 /// folder `scratch`.
 pub(super) fn read_state<S: StateMachine>(
     path: &Path,
-    until: Option<LogMoment>,
+    replay: ReplayOptions,
     scratch: &Path,
     output: &Output,
 ) -> anyhow::Result<CheckedBackup> {
-    RestoreSource::open(path, scratch, output)?.read::<S>(until, scratch, output)
+    RestoreSource::open(path, scratch, output)?.read::<S>(replay, scratch, output)
 }
 
 impl RestoreSource {
@@ -78,15 +78,15 @@ impl RestoreSource {
 
     pub(super) fn read<S: StateMachine>(
         self,
-        until: Option<LogMoment>,
+        replay: ReplayOptions,
         scratch: &Path,
         output: &Output,
     ) -> anyhow::Result<CheckedBackup> {
         let _progress = Progress::start(output, "reading the log".to_owned(), None);
         let warn = |text: &str| output.message(format_args!("warning: {text}"));
-        match (self, until) {
+        match (self, replay.until) {
             (Self::Backup(StoredBackup::Continuous(folder)), _) => {
-                let snapshot = state_at::<S>(&folder, until, scratch, &warn)?;
+                let snapshot = state_at::<S>(&folder, replay, scratch, &warn)?;
                 Ok(CheckedBackup::of_snapshot(folder.label.cluster, &snapshot)?)
             }
             (Self::Backup(StoredBackup::Single(backup)), None) => {
@@ -99,10 +99,10 @@ impl RestoreSource {
                 Ok(backup)
             }
             (Self::DataDirectory(data), None) => {
-                salvage(&open_node::<S>(&data)?, &data, None, scratch, &warn)
+                salvage(open_node::<S>(&data)?, &data, None, replay, scratch, &warn)
             }
             (Self::DataDirectory(data), Some(LogMoment::Slot(last))) => {
-                salvage(&open_node::<S>(&data)?, &data, Some(Slot(last)), scratch, &warn)
+                salvage(open_node::<S>(&data)?, &data, Some(Slot(last)), replay, scratch, &warn)
             }
             (Self::Snapshot(file, data), None) => {
                 let cluster = open_node::<S>(&data)?.identity().cluster;
@@ -141,12 +141,16 @@ fn open_node<S: StateMachine>(data: &Path) -> anyhow::Result<StoppedNode> {
 }
 
 fn salvage(
-    node: &StoppedNode,
+    mut node: StoppedNode,
     path: &Path,
     last: Option<Slot>,
+    replay: ReplayOptions,
     scratch: &Path,
     warn: &dyn Fn(&str),
 ) -> anyhow::Result<CheckedBackup> {
+    if replay.allows_differences {
+        node.allow_differences();
+    }
     let salvaged = node.salvage(last, scratch).map_err(|error| {
         let exit = Exit::of_code(error.exit_code());
         Fault::new(exit, format!("cannot restore {}: {error}", path.display()))

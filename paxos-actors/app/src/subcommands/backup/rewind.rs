@@ -4,8 +4,8 @@ use std::path::{Path, PathBuf};
 
 use paxos_actors::internal::{LogReplay, LogReplayError};
 use paxos_actors::node::bootstrap::InitError;
-use paxos_core::StateMachine;
 use paxos_core::internal::{LogCursor, service_of_snapshot};
+use paxos_core::{Slot, StateMachine};
 
 use super::dates::{DatePlace, SEE_RANGE};
 use super::folder::BackupFolder;
@@ -13,10 +13,19 @@ use super::moment::{DatedSlot, LogMoment, host_clock};
 use super::walk::LogWalk;
 use crate::cli::exit::{Exit, Fault};
 
+/// How far a log is applied, and how strictly.
+#[derive(Clone, Copy)]
+pub(super) struct ReplayOptions {
+    /// `None`: to its end.
+    pub(super) until: Option<LogMoment>,
+    /// Whether commands may get other results than they first had.
+    pub(super) allows_differences: bool,
+}
+
 /// Writes a snapshot of the last slot that is not after `until` into the folder `scratch`.
 pub(super) fn state_at<S: StateMachine>(
     folder: &BackupFolder,
-    until: Option<LogMoment>,
+    ReplayOptions { until, allows_differences }: ReplayOptions,
     scratch: &Path,
     warn: &dyn Fn(&str),
 ) -> anyhow::Result<PathBuf> {
@@ -50,8 +59,20 @@ pub(super) fn state_at<S: StateMachine>(
     };
     let mut replay = LogReplay::open::<S>(folder.label.cluster, &path, scratch).map_err(failed)?;
     find_drops(&mut replay, folder, base.clone(), last, warn).map_err(failed)?;
+    let first_file = folder.logs.range(..=base.next_slot()).next_back();
+    let first_file = first_file.map_or(base.next_slot(), |(first, _)| *first);
+    let files = folder.logs.range(first_file..).map(|(first, _)| *first);
+    let mut unread = files.filter(|_| !allows_differences);
+    let mut newest_read = Slot(0);
     let mut walk = LogWalk::new(folder, base);
     while replay.next_slot().0 <= last {
+        // Results arrive after their slots, so the next file has those of the last slots in a file.
+        while newest_read <= replay.next_slot()
+            && let Some(first) = unread.next()
+        {
+            newest_read = first;
+            replay.expect_results(folder.read_log(first).results, Slot(last).next());
+        }
         let value = walk.advance().map_err(|problem| Fault::new(Exit::Disk, problem))?;
         let changed = || Fault::new(Exit::TryAgain, "the backup has become shorter: try again");
         replay.apply(&value.ok_or_else(changed)?).map_err(failed)?;

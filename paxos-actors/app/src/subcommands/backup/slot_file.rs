@@ -1,10 +1,11 @@
 //! A file with the values of consecutive slots: a frame with a head, then frames with values.
 //!
-//! The body of a frame can end with an addition, which release 0.3.0 ignores and never writes.
+//! The body of a frame can end with an addition, which release 0.3.0 ignores and never writes. In
+//! a frame with values, that is their receipt. A frame without values has hashes of results there.
 
 use std::time::Duration;
 
-use paxos_core::internal::{ClusterId, HistoryMark};
+use paxos_core::internal::{ClusterId, HistoryMark, ResultRecord};
 use paxos_core::{Slot, Value};
 use ring::digest::{SHA256, digest};
 use serde::de::DeserializeOwned;
@@ -44,6 +45,8 @@ pub(super) struct SlotFile {
     pub(super) values: Vec<Value>,
     /// One for each value.
     pub(super) receipts: Vec<Option<SlotReceipt>>,
+    /// The first results of slots in this file, or in the one before it.
+    pub(super) results: Vec<ResultRecord>,
     /// What is wrong with the rest.
     pub(super) flaw: Option<FileFlaw>,
 }
@@ -72,6 +75,11 @@ impl SlotFile {
         frame(&(first, values), receipt)
     }
 
+    /// The frame for results, in a file whose values end before slot `next`.
+    pub(super) fn encode_results(next: Slot, results: &[ResultRecord]) -> Vec<u8> {
+        frame(&(next, <&[Value]>::default()), Some(results))
+    }
+
     /// A whole file with this content, under another head.
     pub(super) fn encode_with(&self, head: &SlotFileHead) -> Vec<u8> {
         let mut bytes = head.encode(self.history.as_ref());
@@ -80,6 +88,9 @@ impl SlotFile {
             let values = &self.values[done..][..receipts.len()];
             bytes.extend(Self::encode(head.first.plus(done as u64), values, receipts[0]));
             done += values.len();
+        }
+        if !self.results.is_empty() {
+            bytes.extend(Self::encode_results(head.first.plus(done as u64), &self.results));
         }
         bytes
     }
@@ -109,14 +120,18 @@ impl SlotFile {
             return Err(FileFlaw::Foreign);
         }
         self.bases = head.bases;
-        self.history = history;
+        self.history = postcard::from_bytes(history).ok();
         while !bytes.is_empty() {
-            let ((slot, values), receipt): ((Slot, Vec<Value>), _) = take_frame(&mut bytes)?;
+            let ((slot, values), addition): ((Slot, Vec<Value>), _) = take_frame(&mut bytes)?;
             if slot != first.plus(self.values.len() as u64) {
                 return Err(FileFlaw::Damaged);
             }
-            self.values.extend(values);
-            self.receipts.resize(self.values.len(), receipt);
+            if values.is_empty() {
+                self.results.extend(postcard::from_bytes::<Vec<_>>(addition).unwrap_or_default());
+            } else {
+                self.values.extend(values);
+                self.receipts.resize(self.values.len(), postcard::from_bytes(addition).ok());
+            }
         }
         Ok(())
     }
@@ -160,9 +175,8 @@ fn hash(body: &[u8]) -> [u8; 16] {
     std::array::from_fn(|at| whole.as_ref()[at])
 }
 
-fn take_frame<T: DeserializeOwned, A: DeserializeOwned>(
-    bytes: &mut &[u8],
-) -> Result<(T, Option<A>), FileFlaw> {
+/// Returns the content of the next frame, and its addition.
+fn take_frame<'a, T: DeserializeOwned>(bytes: &mut &'a [u8]) -> Result<(T, &'a [u8]), FileFlaw> {
     let (header, rest) = bytes.split_first_chunk::<FRAME_HEADER>().ok_or(FileFlaw::Cut)?;
     let number = |at: usize| u32::from_le_bytes(std::array::from_fn(|byte| header[at + byte]));
     if crc32c::crc32c(&header[..HASH_END]) != number(HASH_END) {
@@ -173,8 +187,7 @@ fn take_frame<T: DeserializeOwned, A: DeserializeOwned>(
         return Err(FileFlaw::Damaged);
     }
     *bytes = rest;
-    let (content, addition) = postcard::take_from_bytes(body).map_err(|_| FileFlaw::Damaged)?;
-    Ok((content, postcard::from_bytes(addition).ok()))
+    postcard::take_from_bytes(body).map_err(|_| FileFlaw::Damaged)
 }
 
 #[cfg(test)]

@@ -12,7 +12,7 @@ use anyhow::Context;
 use clap::Args;
 use paxos_actors::config::{ClusterFile, StartError};
 use paxos_actors::database::DatabaseError;
-use paxos_actors::internal::node_folder;
+use paxos_actors::internal::{accepting_replays, node_folder};
 use paxos_actors::node::Failure;
 use paxos_actors::node::bootstrap::{CLUSTER_FILE, InitOptions, Preset};
 use paxos_actors::{NodeConfig, NodeHandle};
@@ -111,7 +111,7 @@ impl DevCommand {
             let signals = Signals::catch()?;
             for config in configs {
                 let id = config.node;
-                let node = setup.complete(config.into()).allow_volatile_data();
+                let node = accepting_replays(setup.complete(config.into()).allow_volatile_data());
                 let node = if never_drops { node.never_drop() } else { node };
                 nodes.push(node.spawn().await.map_err(|error| self.on_start_error(id, error))?);
             }

@@ -81,7 +81,9 @@ impl Check {
             PacketLoss => Check::Loss,
             Down | Refused | LinkDown | AddressOutdated => Check::Network,
             FarLeader => Check::Placement,
-            CommandDropped | AwaitsVerdict | HookFails | OtherService => Check::Service,
+            CommandDropped | AwaitsVerdict | HookFails | OtherService | DifferencesAllowed => {
+                Check::Service
+            }
             SettingsDiffer => Check::Settings,
             TightTimers => Check::Timers,
             OldProgram => Check::Version,

@@ -73,6 +73,10 @@ pub struct ServeCommand {
     #[arg(long)]
     never_drop: bool,
 
+    /// Start even if this program changes the results of commands in the log. Use it for one start
+    #[arg(long)]
+    allow_differences: bool,
+
     /// After a panic of the service or an error of its database, start this program again under the
     /// same process id [env: PAXOS_RESTART_AFTER_PANICS] [default with PAXOS_PEERS]
     #[arg(long)]
@@ -179,6 +183,9 @@ impl ServeCommand {
         }
         if self.never_drop {
             node = node.never_drop();
+        }
+        if self.allow_differences {
+            node = node.allow_differences();
         }
         if self.restart_after_panics {
             node = node.restart_after_panics();

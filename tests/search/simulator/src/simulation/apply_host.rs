@@ -112,6 +112,9 @@ impl World<'_> {
                 Err(format!("replication: {node}: {error}"))
             }
             (ApplyError::Disk(error), None) => self.stop_on_error(node, &error),
+            (ApplyError::ChangedResults(changed), None) => {
+                Err(format!("replay: {node} refuses to run: {}", changed.finding()))
+            }
             (error, None) => Err(format!("replication: {node} cannot apply a slot: {error:?}")),
         }
     }

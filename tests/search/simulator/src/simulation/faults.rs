@@ -127,6 +127,9 @@ impl World<'_> {
     /// Ends the process of a node. `stop_kind` determines which data stays on its disk.
     pub(super) fn stop(&mut self, node: NodeId, stop_kind: StopKind) {
         let genesis = self.genesis();
+        let close_fails = matches!(stop_kind, StopKind::Shutdown)
+            && self.call_applier(node, |applier, host| Ok(applier.close(host).is_err()))
+                == Ok(Some(true));
         let Some(mut running) = self.running.remove(&node) else { return };
         let Some(host) = self.hosts.get_mut(&node) else { return };
         let busy = running.pending_writes() > 0;
@@ -135,7 +138,7 @@ impl World<'_> {
         match stop_kind {
             StopKind::Shutdown => {
                 running.mark_synced();
-                host.may_lack_note |= running.applier.parts().gate.close().is_err();
+                host.may_lack_note |= close_fails;
             }
             StopKind::Kill => {
                 // The process ends during the last write or while it takes a snapshot.

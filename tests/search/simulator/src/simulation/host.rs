@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
 use paxos_actors::internal::{
-    DataIdentity, LogOptions, MemoryDisk, OpenedGate, Snapshots, format, open_log,
+    DataIdentity, Disk, LogOptions, MemoryDisk, OpenedGate, Snapshots, format, open_log,
 };
 use paxos_core::internal::{
     ClusterId, Fork, GateOptions, Life, Recovered, Replica, ServiceTypes, UpkeepOptions,
@@ -130,6 +130,15 @@ impl Host {
         let disk = if has_files { bug.disk(self.me, &self.disk).for_replica() } else { None };
         OpenedGate::open(disk, options, plan.hook_options(self.program))
             .map_err(|error| error.to_string())
+    }
+
+    /// A witness and the programs of old releases record no results.
+    pub(super) fn disk_for_results(
+        &self,
+        bug: &mut dyn PlantedBug,
+    ) -> Option<Box<dyn Disk + Send>> {
+        let has_files = self.role.learns() && self.release == FrameworkVersion::LATEST;
+        if has_files { bug.disk(self.me, &self.disk).for_replica() } else { None }
     }
 
     /// Starts the node from its disk. Its replica has not replayed the log yet.

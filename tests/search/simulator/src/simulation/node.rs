@@ -5,8 +5,8 @@ use std::sync::LazyLock;
 use std::time::Duration;
 
 use paxos_actors::internal::{
-    Applier, ApplyInput, ChosenReader, DiskSpace, Log, LogError, RetainedLog, Snapshots,
-    queued_size,
+    Applier, ApplyInput, ChosenReader, DiskSpace, Log, LogError, OnChangedResults, RetainedLog,
+    Snapshots, queued_size,
 };
 use paxos_core::internal::{
     CommandPlace, DivergenceCheck, EventBufferOptions, ForkCheck, HostedRoles, MembershipStatus,
@@ -177,6 +177,11 @@ impl Running {
         let forks = ForkCheck::new(me, &host.forks);
         if let Some(learner) = &mut learner {
             applier.learn(learner, recovered, &forks).map_err(|error| error.to_string())?;
+        }
+        if let Some(disk) = host.disk_for_results(bug) {
+            applier
+                .keep_results_in(disk, &log, OnChangedResults::Refuse)
+                .map_err(|error| error.to_string())?;
         }
         let replica = typed(applier.replica());
         let eviction = NodeEviction::of(&log);

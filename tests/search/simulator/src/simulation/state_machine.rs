@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use paxos_actors::internal::{Applier, ApplyInput, ApplyOutput, ApplyStep, ApplyTimer};
+use paxos_actors::internal::{Applier, ApplyInput, ApplyOutput, ApplyStep, ApplyTimer, hash_copy};
 use paxos_core::internal::{DropGate, DropMessage, DropOutput, UpkeepInput};
 use paxos_core::{Effect, NodeId};
 
@@ -171,7 +171,13 @@ impl World<'_> {
                     self.send_to_upkeep(node, input);
                 }
                 ApplyOutput::Drops(places) => running.drops_for_snapshots = places,
-                ApplyOutput::Answering(_) => {}
+                ApplyOutput::HashState(copy) => {
+                    let hash = hash_copy(&copy);
+                    self.call_applier(node, |applier, host| {
+                        applier.on_hashed(copy.next, hash, host)
+                    })?;
+                }
+                ApplyOutput::Answering(_) | ApplyOutput::Results(_) => {}
                 ApplyOutput::Answers { ticket, answers, .. } => {
                     self.answer_read(ticket, &answers)?
                 }

@@ -16,7 +16,7 @@ use anyhow::Context;
 use clap::Args;
 use paxos_actors::internal::{SnapshotDownload, Staging, check_is_empty, claim_folder};
 use paxos_core::Slot;
-use paxos_core::internal::ClusterId;
+use paxos_core::internal::{ClusterId, ResultRecord};
 use paxos_net::Client;
 use paxos_net::internal::keep_out_of_git;
 use serde_json::json;
@@ -72,6 +72,8 @@ struct Follower<'a> {
     listed: (Instant, Option<Slot>),
     /// The newest base to which the log does not lead.
     unreached: Option<Slot>,
+    /// The first slot whose results the folder lacks, and the earliest time to ask for them.
+    results: (Slot, Instant),
 }
 
 enum NextBase {
@@ -129,7 +131,10 @@ impl FollowOptions {
                 never = monitor.measure(client) => match never {},
                 never = monitor.report(client, output) => match never {},
             };
-            follower.map_or(Ok(()), |mut follower| follower.writer.finish_file())?;
+            if let Some(mut follower) = follower {
+                follower.store_results().await?;
+                follower.writer.finish_file()?;
+            }
             Ok(exit)
         });
         ended.with_context(|| format!("the backup in {} has stopped", path.display()))
@@ -172,6 +177,7 @@ impl FollowOptions {
             output,
             bases,
             source,
+            results: (writer.next, now),
             writer,
             next_base,
             base_age,
@@ -204,6 +210,9 @@ impl Follower<'_> {
                 self.source.read(&self.writer, self.monitor.confirmed.get()).await?;
             self.writer.append(values, self.monitor.receipt(), has_more)?;
             self.monitor.stored.send_replace(self.writer.synced());
+            if self.results.1 <= Instant::now() {
+                self.store_results().await?;
+            }
             if self.listed.0.elapsed() >= LISTING_INTERVAL {
                 self.listed = (Instant::now(), self.writer.folder.whole_from()?);
                 self.count_gaps();
@@ -213,6 +222,20 @@ impl Follower<'_> {
                 sleep(POLL_INTERVAL).await;
             }
         }
+    }
+
+    async fn store_results(&mut self) -> std::io::Result<()> {
+        let slots = self.results.0..self.writer.next;
+        if slots.is_empty() {
+            return Ok(());
+        }
+        let records = self.source.read_results(slots).await;
+        let Some(ResultRecord::Point(last)) = records.last() else {
+            self.results.1 = Instant::now() + POLL_INTERVAL;
+            return Ok(());
+        };
+        self.results.0 = last.end();
+        self.writer.append_results(records)
     }
 
     fn advance_base(&mut self) -> anyhow::Result<()> {

@@ -1,10 +1,10 @@
 //! Selects the node from which a continuous backup reads the log.
 
 use std::collections::VecDeque;
-use std::ops::RangeInclusive;
+use std::ops::{Range, RangeInclusive};
 use std::time::{Duration, Instant};
 
-use paxos_core::internal::{Descent, is_stored_as};
+use paxos_core::internal::{Descent, ResultRecord, is_stored_as};
 use paxos_core::{NodeId, Slot, Value};
 use paxos_net::internal::LogConnection;
 use paxos_net::protocol::Refused;
@@ -100,6 +100,13 @@ impl<'a> LogSource<'a> {
             self.leave_node();
         }
         self.judge(next, misses, is_whole_round).map(|()| (Vec::new(), false))
+    }
+
+    /// The results of some of these slots, from the present node. Slots without results stay
+    /// unchecked in a restore, so an error here must not end the backup.
+    pub(super) async fn read_results(&self, slots: Range<Slot>) -> Vec<ResultRecord> {
+        let Some(connection) = &self.connection else { return Vec::new() };
+        connection.read_results(slots, self.patience).await.unwrap_or_default()
     }
 
     async fn read_from(

@@ -19,7 +19,7 @@ use tempfile::TempDir;
 use super::*;
 use crate::subcommands::backup::dates::DatePlace;
 use crate::subcommands::backup::moment::LogMoment;
-use crate::subcommands::backup::rewind::state_at;
+use crate::subcommands::backup::rewind::{ReplayOptions, state_at};
 use crate::subcommands::backup::slot_file::SlotReceipt;
 use crate::subcommands::backup::walk::LogWalk;
 
@@ -349,7 +349,10 @@ fn an_old_program_restores_a_log_only_up_to_the_upgrade_of_its_service() {
 
     let folder = BackupFolder::open(cluster.folder.path()).unwrap();
     let scratch = tempfile::tempdir().unwrap();
-    let restore = |until| state_at::<NoState>(&folder, until, scratch.path(), &|_| {});
+    let restore = |until| {
+        let replay = ReplayOptions { until, allows_differences: false };
+        state_at::<NoState>(&folder, replay, scratch.path(), &|_| {})
+    };
     let error = restore(None).unwrap_err().downcast::<InitError>().unwrap();
     assert_matches!(error, InitError::OldProgram { version: 2, supports: 1 }, "{error}");
     restore(Some(LogMoment::Slot(upgraded.0 - 2))).unwrap();

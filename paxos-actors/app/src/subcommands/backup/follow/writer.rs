@@ -8,7 +8,7 @@ use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use paxos_core::internal::{HistoryMark, LogCursor};
+use paxos_core::internal::{HistoryMark, LogCursor, ResultRecord, ResultTypes};
 use paxos_core::{Slot, Value};
 
 use crate::cli::output::Output;
@@ -43,6 +43,8 @@ struct OpenFile {
     /// The first slot that is not durable, and the time of the last sync.
     synced: Slot,
     synced_at: Instant,
+    /// The last types of results that this run has written to the file.
+    types: Option<ResultTypes>,
 }
 
 impl FolderWriter {
@@ -124,6 +126,18 @@ impl FolderWriter {
         if is_due { self.finish_file() } else { Ok(()) }
     }
 
+    /// Appends hashes of results. They become durable with the next values.
+    pub(super) fn append_results(&mut self, mut records: Vec<ResultRecord>) -> io::Result<()> {
+        // Each answer of a node repeats its types, which are far longer than most points.
+        records.retain(|record| match record {
+            ResultRecord::Types(types) => {
+                self.open.types.replace(types.clone()).is_none_or(|last| last != *types)
+            }
+            ResultRecord::Point(_) => true,
+        });
+        self.open.file.write_all(&SlotFile::encode_results(self.next, &records))
+    }
+
     /// The first slot that is not durable.
     pub(super) fn synced(&self) -> Slot {
         self.open.synced
@@ -160,7 +174,8 @@ impl FolderWriter {
         let old = self.open.first;
         let path = self.folder.log_path(self.open.first);
         if self.next > old {
-            self.open.sync(self.next)?;
+            // Results can follow the last sync, and a finished file must be whole.
+            self.open.file.sync_data()?;
             self.folder.logs.insert(old, Some(self.next));
             rename(&path, &self.folder.log_path(old))?;
         } else if first > old {
@@ -190,7 +205,7 @@ impl OpenFile {
         let file = create(scratch, &folder.log_path(first), &content.encode_with(&head))?;
         let began = Instant::now();
         let synced = first.plus(content.values.len() as u64);
-        Ok(OpenFile { file, first, began, synced, synced_at: began })
+        Ok(OpenFile { file, first, began, synced, synced_at: began, types: None })
     }
 
     fn sync(&mut self, next: Slot) -> io::Result<()> {

@@ -1,0 +1,72 @@
+//! Hashes the results of a replica, so that a later replay can be compared with them.
+
+use super::Replica;
+use crate::base::ids::Slot;
+use crate::encoding::layout::TypeLayout;
+use crate::encoding::survey::{ContentHash, Survey};
+use crate::protocol::results::{ResultTypes, SlotEvidence, SlotResult};
+use crate::service::state_machine::StateMachine;
+use crate::service::state_stream::depth_max;
+
+/// An encoded state. Its hash takes longer than the encoding, so another thread can compute it.
+#[derive(Debug)]
+pub struct StateCopy {
+    /// The first slot that the state has not applied.
+    pub next: Slot,
+    version: u32,
+    bytes: Vec<u8>,
+    hash: fn(&[u8], u32) -> Option<u64>,
+}
+
+impl StateCopy {
+    /// The size of the encoding in bytes.
+    pub fn size(&self) -> usize {
+        self.bytes.len()
+    }
+
+    /// Decodes the state and hashes it; `None` if the service cannot decode it.
+    ///
+    /// A replay begins with a decoded snapshot. A type may change when it is decoded, for example
+    /// by resetting a counter, so only decoded states can be compared.
+    pub fn hash(&self) -> Option<u64> {
+        (self.hash)(&self.bytes, self.version)
+    }
+}
+
+impl<S: StateMachine> Replica<S> {
+    /// The types to which the hashes of this program belong.
+    pub fn result_types() -> ResultTypes {
+        let slots = if S::DIGESTS_ALL_WRITES {
+            SlotEvidence::Writes(S::DIGEST_VERSION)
+        } else {
+            SlotEvidence::Replies(TypeLayout::of::<S::Reply>())
+        };
+        ResultTypes { state: TypeLayout::of::<S>(), slots }
+    }
+
+    /// The result of the slot that was applied last.
+    pub fn slot_result(&self) -> SlotResult {
+        let sum = self.result_sum().wrapping_sub(self.sum_before_slot);
+        SlotResult { values: self.extension.values as u32, hash: (sum ^ sum >> 32) as u32 }
+    }
+
+    /// Encodes the state, unless it is in a database or certainly exceeds `bytes_max`. The copy
+    /// can still be larger than that.
+    pub fn copy_state(&mut self, bytes_max: usize) -> Option<StateCopy> {
+        let is_in_memory = self.machine.external_state().is_none();
+        let is_small = || Survey::may_fit(&self.machine, depth_max::<S>(), bytes_max);
+        if !is_in_memory || !is_small() {
+            return None;
+        }
+        let version = self.version_in(self.next);
+        let hash = |bytes: &[u8], version| {
+            let copy = S::restore(bytes, version).ok()?;
+            Some(ContentHash::of_named_fields(&copy).ok()?.unordered)
+        };
+        Some(StateCopy { next: self.next, version, bytes: self.machine.snapshot(version), hash })
+    }
+
+    pub(super) fn result_sum(&self) -> u64 {
+        if const { S::DIGESTS_ALL_WRITES } { self.writes } else { self.replies.unordered }
+    }
+}
