@@ -335,10 +335,10 @@ fn disk15_another_format_version_is_refused() {
     };
     let flipped = other("\"format\": 8", "\"format\": 9");
     assert_matches!(flipped, OpenError::DamagedIdentity { .. }, "{flipped}");
-    let newer = other("\"format\": 9", "\"format\": 12");
-    assert_matches!(newer, OpenError::NewerFormat { found: 12, known: 11, .. }, "{newer}");
-    let older = other("\"format\": 12", "\"format\": 1");
-    assert_matches!(older, OpenError::OlderFormat { found: 1, known: 11, .. }, "{older}");
+    let newer = other("\"format\": 9", "\"format\": 13");
+    assert_matches!(newer, OpenError::NewerFormat { found: 13, known: 12, .. }, "{newer}");
+    let older = other("\"format\": 13", "\"format\": 1");
+    assert_matches!(older, OpenError::OlderFormat { found: 1, known: 12, .. }, "{older}");
 }
 
 #[test]

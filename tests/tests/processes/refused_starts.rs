@@ -65,8 +65,8 @@ fn a_node_with_wrong_data_or_configuration_does_not_start() {
     // Data of a newer version.
     let identity = data.join("identity.json");
     let text = fs::read_to_string(&identity).unwrap();
-    fs::write(&identity, text.replace("\"format\": 11", "\"format\": 12")).unwrap();
-    assert_refused(&cluster, 3, &[], &["identity.json has format version 12", "or a newer one"]);
+    fs::write(&identity, text.replace("\"format\": 12", "\"format\": 13")).unwrap();
+    assert_refused(&cluster, 3, &[], &["identity.json has format version 13", "or a newer one"]);
     fs::write(&identity, text).unwrap();
 
     // The port is in use.

@@ -12,7 +12,7 @@ use serde_json::Value;
 
 use crate::sample_cluster::SampleCluster;
 
-const VERSIONS: &str = "program 0.6.0, protocol 16, data format 11, service version 2";
+const VERSIONS: &str = "program 0.6.0, protocol 17, data format 12, service version 2";
 
 #[test]
 fn every_app_prints_its_versions() {
@@ -50,7 +50,7 @@ fn status_and_doctor_show_versions_and_a_refused_node() {
     until("the JSON shows the refusal", || {
         let status: Value = serde_json::from_str(&cluster.run("status -o json").stdout).unwrap();
         let node = &status["nodes"][1];
-        (node["versions"]["data_format"] == 11 && node["refused_by"]["1"].is_string()).then_some(())
+        (node["versions"]["data_format"] == 12 && node["refused_by"]["1"].is_string()).then_some(())
     });
     until("doctor shows versions", || cluster.run("doctor").stderr.contains(&line).then_some(()));
 }

@@ -1,7 +1,7 @@
 //! Clusters whose nodes run different releases of the framework.
 //!
-//! A node of version 1 receives no upkeep messages, and only the new release receives those of
-//! version 4. At a restart, the operator installs the new release, or goes back as long as another
+//! A node of version 1 receives no upkeep messages, and an older release none of a later
+//! version. At a restart, the operator installs the new release, or goes back as long as another
 //! member has the old one.
 
 use std::collections::BTreeSet;
@@ -31,10 +31,11 @@ impl Plan {
     /// The same plan with crashes, for a cluster that begins with one of the old releases.
     pub fn with_mixed_frameworks(self) -> Self {
         // Even and odd seeds have different adaptations, so each version gets both.
-        let framework = match self.adaptation.seed % 6 {
+        let framework = match self.adaptation.seed % 8 {
             0 | 1 => FrameworkVersion::V1,
             2 | 3 => FrameworkVersion::V2,
-            _ => FrameworkVersion::V3,
+            4 | 5 => FrameworkVersion::V3,
+            _ => FrameworkVersion::V4,
         };
         Plan { mixed_frameworks: true, framework, ..self.with_usual_faults() }
     }
