@@ -7,6 +7,7 @@ pub use crate::base::ids::{ClusterId, Manifest, Origin};
 pub use crate::base::life::Life;
 pub use crate::base::payload;
 pub use crate::base::payload::decode_sharing;
+pub use crate::base::seed::{RandomStream, Seed};
 pub use crate::base::text::without_bom;
 pub use crate::base::version::VersionEnvelope;
 pub use crate::cluster::evidence::{ClusterEvidence, NodeCondition};

@@ -15,6 +15,12 @@ pub(crate) fn skips_forgotten_ids(context: &Context<'_>) -> bool {
     context.version >= 3 && context.framework_version() >= FrameworkVersion::V3
 }
 
+/// Whether the name of a private room stays closed after its last member has left. A service that
+/// contains this one may have run its own version 4 with release 0.5.0, which lacked the rule.
+pub(crate) fn closes_ended_rooms(context: &Context<'_>) -> bool {
+    context.version >= 4 && context.framework_version() >= FrameworkVersion::V5
+}
+
 /// Release 0.3.0 has also invited names that no caller can have.
 pub(crate) fn checks_invited_names(context: &Context<'_>) -> bool {
     context.framework_version() >= FrameworkVersion::V4

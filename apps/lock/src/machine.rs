@@ -61,7 +61,7 @@ pub struct LockServiceV2 {
 }
 
 impl StateMachine for LockServiceV2 {
-    const NAME: &'static str = ids::SERVICE;
+    const NAME: &'static str = "lock";
     const VERSION: u32 = 5;
     const STREAMS_SNAPSHOTS: bool = true;
     type Command = LockCommand;

@@ -10,7 +10,6 @@ use rusqlite::functions::{Context, FunctionFlags};
 use rusqlite::limits::Limit;
 use rusqlite::types::Null;
 use rusqlite::{Connection, Error, Result, params_from_iter};
-use twox_hash::XxHash3_64;
 
 use crate::budget::VALUE_MAX;
 use crate::ffi;
@@ -57,8 +56,10 @@ pub(crate) fn install(connection: &Connection, guard: &SharedGuard) -> Result<()
     count_pairs(connection, guard, &QUADRATIC)?;
     let shared = guard.clone();
     connection.create_scalar_function("random", 0, flags, move |_| {
+        let mut bytes = [0; 8];
+        fill_random(&mut shared.lock(), &mut bytes)?;
         // As in SQLite, `abs` of the result does not overflow.
-        Ok((draw(&mut shared.lock().random) as i64).max(-i64::MAX))
+        Ok(i64::from_le_bytes(bytes).max(-i64::MAX))
     })?;
     let shared = guard.clone();
     connection.create_scalar_function("randomblob", 1, flags, move |call| blob(&shared, call))?;
@@ -128,14 +129,12 @@ fn blob(guard: &SharedGuard, call: &Context<'_>) -> Result<Vec<u8>> {
     if guard.outcome.violation.is_some() || !guard.spend_pairs(length * RANDOM_BYTE_PAIRS) {
         return Err(failed("string or blob too big".to_owned()));
     }
-    let words = std::iter::repeat_with(|| draw(&mut guard.random).to_le_bytes());
-    Ok(words.flatten().take(length as usize).collect())
+    let mut bytes = vec![0; length as usize];
+    fill_random(&mut guard, &mut bytes).map(|()| bytes)
 }
 
-/// Invariant: this never changes, because old logs must give the same numbers.
-fn draw(state: &mut u64) -> u64 {
-    *state = state.wrapping_add(1);
-    XxHash3_64::oneshot(&state.to_le_bytes())
+fn fill_random(guard: &mut CallGuard, bytes: &mut [u8]) -> Result<()> {
+    guard.random.fill(bytes).map_err(|error| failed(format!("no random numbers: {error}")))
 }
 
 fn failed(reason: String) -> Error {

@@ -16,6 +16,7 @@ use crate::budget::{STEPS_PER_TICK, StepBudget, StepPurpose, VALUE_MAX};
 use crate::costs::Charge;
 use crate::ffi::{LongWork, SqlAction, SqlClock};
 use crate::query_budget::QueryBudget;
+use crate::random::RandomSource;
 use crate::schema::SEQUENCES;
 
 /// The digest of one statement has at most this many rows. Only a migration can change more.
@@ -50,8 +51,7 @@ pub(crate) struct CallGuard {
     /// The last migration that has ended.
     pub(crate) version: u32,
     pub(crate) date: Option<Duration>,
-    /// The state of `random()`.
-    pub(crate) random: u64,
+    pub(crate) random: RandomSource,
     pub(crate) phase: CallPhase,
     /// Of the statement that was compiled last.
     pub(crate) kind: StatementKind,

@@ -59,6 +59,7 @@ mod page;
 mod plain;
 mod position;
 mod query_budget;
+mod random;
 mod readers;
 mod rows;
 mod schema;

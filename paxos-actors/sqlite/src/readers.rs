@@ -16,6 +16,7 @@ use crate::ffi;
 use crate::guard::{CallGuard, CallLimit};
 use crate::position::CommitPosition;
 use crate::query_budget::QueryBudget;
+use crate::random::RandomSource;
 use crate::sql::SqlReader;
 
 /// The cache of each connection.
@@ -45,8 +46,7 @@ impl Readers {
         let commits = self.crowded_commits.clone();
         let limit =
             CallLimit::Time(QueryBudget::new(context.clone(), self.temporary_bytes, commits));
-        let random = std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_nanos() as u64;
-        CallGuard { limit, random: random.rotate_left(32), ..CallGuard::default() }
+        CallGuard { limit, random: RandomSource::System, ..CallGuard::default() }
     }
 
     /// Runs a query on the last commit.

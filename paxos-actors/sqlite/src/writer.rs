@@ -17,7 +17,6 @@ use paxos_core::internal::SavedContext;
 use paxos_core::{FrameworkVersion, SessionId, Slot, Time};
 use rusqlite::Connection;
 use rustix::fs::{Access, access};
-use twox_hash::XxHash3_64;
 
 use crate::budget::StepBudget;
 use crate::connection::{GuardedConnection, SyncMode};
@@ -26,6 +25,7 @@ use crate::ffi::LongWork;
 use crate::guard::{CallGuard, CallLimit, CallOutcome};
 use crate::legacy::has_old_rules;
 use crate::position::{self, CommitPosition};
+use crate::random::RandomSource;
 use crate::sql::{SqlReader, SqlTransaction};
 use crate::{checkpoints, ffi, functions, math, triggers};
 
@@ -155,6 +155,7 @@ impl Writer {
         + Send
         + 'static,
     ) -> io::Result<Result<T, ServiceRefusal>> {
+        let start = context.savepoint();
         let Decision { result, outcome, budget } = match size {
             CallSize::Migration => self.decide_with_space(context, size, &call)?,
             CallSize::Limited { steps_max, schema_steps_max } => {
@@ -176,7 +177,7 @@ impl Writer {
             let repeat: Repeat =
                 Box::new(move |transaction, context| call(transaction, context).map(drop));
             self.uncommitted.push(UncommittedCall {
-                context: context.save(),
+                context: context.save(start),
                 version: self.position.version,
                 budget: budget.map(StepBudget::without_end),
                 repeat,
@@ -198,8 +199,11 @@ impl Writer {
         call: impl FnOnce(&SqlTransaction<'_>) -> Result<T, ServiceRefusal>,
     ) -> io::Result<Result<T, ServiceRefusal>> {
         let mut events = Vec::new();
+        let mut seed = [0; 32];
+        getrandom::fill(&mut seed).map_err(io::Error::other)?;
         let mut context = Context::new(Slot(0), Time(0), SessionId(0), "", &mut events)
             .with_framework_version(FrameworkVersion::LATEST)
+            .with_seed(seed)
             .with_date(UNIX_EPOCH.elapsed().unwrap_or_default());
         self.begin()?;
         let (result, _) = self.attempt(&mut context, budget, |transaction, _| call(transaction))?;
@@ -459,7 +463,6 @@ impl Writer {
             reports_progress: true,
             version: self.position.version,
             date: context.date(),
-            random: seed(context),
             ..CallGuard::default()
         };
         self.must_empty_caches |= self.had_old_rules != guard.has_old_rules;
@@ -485,6 +488,8 @@ impl Writer {
     ) -> io::Result<(Result<T, ServiceRefusal>, CallOutcome)> {
         let connection = &self.connection;
         let events = context.savepoint();
+        // After the savepoint, so that another attempt draws the same bytes.
+        let guard = CallGuard { random: RandomSource::of_call(context), ..guard };
         connection.run_own("SAVEPOINT paxos_store").map_err(failed)?;
         let (result, mut outcome) = connection.call(guard, || {
             let result = call(&SqlTransaction::new(connection), context)?;
@@ -543,13 +548,6 @@ fn complete(connection: &GuardedConnection) -> Result<(), ServiceRefusal> {
         connection.flush_full_text().map_err(|error| connection.classify(error, false))?;
     }
     Ok(())
-}
-
-/// Invariant: this never changes, because old logs must give the same numbers.
-fn seed(context: &Context<'_>) -> u64 {
-    let date = context.date().unwrap_or_default().as_micros() as u64;
-    let parts = [context.slot.0, context.index.into(), context.session.0, context.time.0, date];
-    XxHash3_64::oneshot(parts.map(u64::to_le_bytes).as_flattened())
 }
 
 #[cfg(test)]

@@ -145,7 +145,7 @@ impl UpkeepActor {
     fn publish(&self) {
         let new = self.upkeep.status();
         self.router.upkeep.status.send_if_modified(|status| {
-            let wakes = (status.leader, status.first_batch) != (new.leader, new.first_batch);
+            let wakes = (status.leader, status.fencing_number) != (new.leader, new.fencing_number);
             status.clone_from(new);
             wakes
         });

@@ -1,7 +1,7 @@
 //! Gives each part of the graph its options.
 
 use paxos_core::internal::{
-    AcceptorOptions, ReplicaSummary, RoleAssembly, Upkeep, UpkeepOptions, is_forming,
+    AcceptorOptions, ReplicaSummary, RoleAssembly, Seed, Upkeep, UpkeepOptions, is_forming,
 };
 use paxos_core::{Acceptor, Election, FrameworkVersion, Learner, Proposer, ProposerOptions, Time};
 use paxos_net::internal::NetworkDetails;
@@ -53,9 +53,10 @@ pub(super) fn upkeep(
     run: &Run,
     stored: FrameworkVersion,
     replica: Option<ReplicaSummary>,
+    secret: Seed,
 ) -> Upkeep {
     let GraphConfig { me, service, cluster, settings, .. } = config;
-    let mut options = UpkeepOptions::new(*me, run.incarnation, (service.types)());
+    let mut options = UpkeepOptions::new(*me, run.incarnation, (service.types)(), secret);
     options.stored = stored;
     options.offered = if settings.hold_upgrade { stored } else { FrameworkVersion::LATEST };
     options.initial_lease = run.genesis.lease;

@@ -13,9 +13,9 @@ pub struct Leadership {
     /// The number of this node's leadership, from the moment at which it has applied all commands
     /// of earlier leaders. `None` while it does not lead.
     ///
-    /// It is a slot that this leadership has filled. So no two leaderships have the same number,
-    /// and a later one has a higher number, also after a membership change or a restore. Ballots
-    /// do not rise in these two cases.
+    /// No two leaderships have the same number, and a later one has a higher number. It is at least
+    /// the date in microseconds, so that also holds after a restore, and after all disks have gone
+    /// back to an earlier state. Ballots and slots can repeat then.
     pub fencing_number: Option<u64>,
 }
 
@@ -23,7 +23,7 @@ impl Leadership {
     pub(crate) fn of(status: &UpkeepStatus) -> Self {
         Leadership {
             leader: status.leader.map(|ballot| ballot.node),
-            fencing_number: status.first_batch.map(|slot| slot.0),
+            fencing_number: status.fencing_number,
         }
     }
 }

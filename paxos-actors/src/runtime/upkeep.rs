@@ -43,7 +43,7 @@ pub(crate) struct RaiseFormat(pub(crate) FrameworkVersion);
 /// The mailbox and the status of the upkeep actor.
 pub(crate) struct UpkeepHandle {
     pub(crate) mailbox: Recipient<ForUpkeep>,
-    /// It wakes its receivers only if the leader or its first batch has changed.
+    /// It wakes its receivers only if the leader or its fencing number has changed.
     pub(crate) status: watch::Sender<UpkeepStatus>,
     /// Counts the steps of the apply actor. It is odd while the actor works.
     steps: AtomicU64,

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use paxos_core::internal::{
-    Announcer, Batch, ClusterEntry, Commands, Entry, Operation, Origin, Outcome, Reconfigure,
-    Replica,
+    Announcement, Announcer, Batch, ClusterEntry, Commands, Entry, Operation, Origin, Outcome,
+    Reconfigure, Replica, Seed,
 };
 use paxos_core::{
     Ballot, Configurations, Event, FrameworkVersion, LocalMessage, Membership, NodeId, Proposal,
@@ -83,7 +83,11 @@ impl<S: StateMachine> Driver<S> {
         self.stamp = self.replica.restored().clock;
         // The leader of an older version announces its encoding too.
         let types = Replica::<S>::types().in_version(self.version());
-        self.announce(&mut Announcer::new(types), date);
+        let mut announcer = Announcer::new(types);
+        if self.replica.framework_version().has_seeds() {
+            announcer.announce_seeds(self.seed());
+        }
+        self.announce(&mut announcer, date);
     }
 
     /// Applies an announcement if one is due while the clock of the leader shows `date`.
@@ -196,9 +200,23 @@ impl<S: StateMachine> Driver<S> {
     }
 
     /// Switches to the latest [version of the framework](paxos_core::Context::framework_version),
-    /// in a slot of its own. Until then, the example services follow the rules of release 0.2.0.
+    /// in a slot of its own. Until then, the example services follow the rules of release 0.2.0,
+    /// and no service gets [random bytes](paxos_core::Context::fill_random).
     pub fn switch_framework(&mut self) {
-        self.apply_batch(ClusterEntry::Upgrade(FrameworkVersion::LATEST).encode());
+        let since_last_batch = self.stamp.since(self.replica.restored().clock);
+        let entry = match self.replica.date() {
+            Some(date) => {
+                let announcement = Announcement::of_date(date + since_last_batch);
+                ClusterEntry::AnnounceWithSeed(announcement, self.seed())
+            }
+            None => ClusterEntry::Upgrade(FrameworkVersion::LATEST),
+        };
+        self.apply_batch(entry.encode());
+    }
+
+    /// Each leader has another seed, and each run of a test has the same ones.
+    fn seed(&self) -> Seed {
+        Seed([self.leader.round as u8; 32])
     }
 
     /// Replaces the replica by one that is restored from its snapshot.

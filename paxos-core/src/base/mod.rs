@@ -6,5 +6,6 @@ pub(crate) mod life;
 pub mod payload;
 pub mod random;
 mod rules;
+pub(crate) mod seed;
 pub(crate) mod text;
 pub(crate) mod version;

@@ -50,4 +50,10 @@ impl FrameworkVersion {
     pub(crate) fn drops_commands(self) -> bool {
         self >= Self::V4
     }
+
+    /// Announcements have a seed for random bytes, and give their leadership a fencing number.
+    #[doc(hidden)]
+    pub fn has_seeds(self) -> bool {
+        self >= Self::V5
+    }
 }

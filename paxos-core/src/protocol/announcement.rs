@@ -18,6 +18,13 @@ pub struct Announcement {
     pub types: Option<ServiceTypes>,
 }
 
+impl Announcement {
+    /// An announcement that leaves the types as they are.
+    pub fn of_date(date: Duration) -> Self {
+        Announcement { date, types: None }
+    }
+}
+
 /// The types of a service in one program: see `Replica::types`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServiceTypes {

@@ -5,6 +5,7 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use crate::base::seed::Seed;
 use crate::base::version::{FrameworkVersion, VersionEnvelope};
 use crate::cluster::lease_setting::LeaseChange;
 use crate::legacy::migrated::MigratedBatch;
@@ -52,6 +53,9 @@ pub enum ClusterEntry {
     KeyLimits(KeyLimitsChange),
     /// About commands that fail on every replica. Replicas read it ahead of its slot.
     Drops(DropEntry),
+    /// Like `Announce`, with a new seed for the random bytes of the service. A leader proposes it
+    /// instead if the cluster requires [`FrameworkVersion::V5`], and so switches the log to that.
+    AnnounceWithSeed(Announcement, Seed),
 }
 
 impl ClusterEntry {
@@ -59,10 +63,19 @@ impl ClusterEntry {
     pub fn since(&self) -> FrameworkVersion {
         match self {
             Self::Upgrade(version) => *version,
+            Self::AnnounceWithSeed(..) => FrameworkVersion::V5,
             Self::Drops(_) => FrameworkVersion::V4,
             Self::Migrated(_) | Self::Announce(_) | Self::Lease(_) | Self::KeyLimits(_) => {
                 FrameworkVersion::V2
             }
+        }
+    }
+
+    /// The announcement in this entry, with or without a seed.
+    pub fn announcement(&self) -> Option<&Announcement> {
+        match self {
+            Self::Announce(announced) | Self::AnnounceWithSeed(announced, _) => Some(announced),
+            _ => None,
         }
     }
 

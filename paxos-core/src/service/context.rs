@@ -4,9 +4,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use serde::Serialize;
+use thiserror::Error;
 use twox_hash::XxHash3_64;
 
 use crate::base::ids::{SessionId, Slot, Time};
+use crate::base::seed::{RandomStream, Seed};
 use crate::base::version::FrameworkVersion;
 use crate::encoding::{Encoding, marks};
 use crate::service::access::AccessContext;
@@ -27,9 +29,6 @@ pub struct Context<'a> {
     pub time: Time,
     /// The version of the service that the cluster runs in this slot.
     pub version: u32,
-    /// The name of the service that has this version. A service needs it for new rules if another
-    /// service can contain it: it then gets the name and the version of that service.
-    pub service: &'static str,
     /// The session of the command; 0 in calls without a command.
     pub session: SessionId,
     /// The [identity](AccessContext::identity) of the caller; empty in calls without a command.
@@ -42,13 +41,22 @@ pub struct Context<'a> {
     pub(crate) first_number: u64,
     /// The sum of the hashes of [`Context::add_to_digest`].
     pub(crate) digest: u64,
+    /// The random bytes that the call has not drawn yet.
+    pub(crate) random: Option<RandomStream>,
 }
 
-/// The events and the digest of a context at one moment: see [`Context::roll_back`].
+/// The cluster has no seed for random bytes: see [`Context::fill_random`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+#[error("the cluster has no random bytes until it has switched to release 0.6.0")]
+#[non_exhaustive]
+pub struct NoSeed;
+
+/// The events, the digest and the random bytes of a context at one moment: see [`Context::roll_back`].
 #[derive(Clone, Copy, Debug)]
 pub struct ContextSavepoint {
     events: usize,
     digest: u64,
+    random: Option<RandomStream>,
 }
 
 /// A copy of a [`Context`], for a database that has to repeat a call after a rollback.
@@ -58,13 +66,13 @@ pub struct SavedContext {
     index: u32,
     time: Time,
     version: u32,
-    service: &'static str,
     session: SessionId,
     identity: String,
     framework: FrameworkVersion,
     encoding: Encoding,
     date: Option<Duration>,
     first_number: u64,
+    random: Option<RandomStream>,
 }
 
 impl<'a> Context<'a> {
@@ -82,7 +90,6 @@ impl<'a> Context<'a> {
             index: 0,
             time,
             version: 1,
-            service: "",
             session,
             identity,
             events,
@@ -92,6 +99,7 @@ impl<'a> Context<'a> {
             date: None,
             first_number: 1,
             digest: 0,
+            random: None,
         }
     }
 
@@ -117,6 +125,12 @@ impl<'a> Context<'a> {
     #[must_use]
     pub fn with_framework_version(self, framework: FrameworkVersion) -> Self {
         Context { framework, ..self }
+    }
+
+    /// The same context with the random bytes of this seed, for tests of a state machine.
+    #[must_use]
+    pub fn with_seed(self, seed: [u8; 32]) -> Self {
+        Context { random: Some(RandomStream::of_call(Seed(seed), self.slot.0, 0)), ..self }
     }
 
     /// The caller, as the [rule for access](crate::StateMachine::allows) gets it.
@@ -163,6 +177,21 @@ impl<'a> Context<'a> {
         self.migrated
     }
 
+    /// Fills `bytes` with random bytes, for example for a token. Every replica gets the same ones,
+    /// and no client can predict them.
+    ///
+    /// They follow from a secret seed in the replicated state, which each leader replaces. A reader
+    /// of a backup or a data directory can compute all bytes of the seeds in it, so do not create
+    /// keys for encryption here.
+    ///
+    /// # Errors
+    /// [`NoSeed`] until a cluster of an earlier release has switched to 0.6.0. A new cluster has a
+    /// seed from its first command on.
+    pub fn fill_random(&mut self, bytes: &mut [u8]) -> Result<(), NoSeed> {
+        self.random.as_mut().ok_or(NoSeed)?.fill(bytes);
+        Ok(())
+    }
+
     /// Publishes an event to the watchers of a topic. If it cannot be encoded or exceeds the
     /// limits, they get the error.
     pub fn publish<E: Serialize>(&mut self, topic: &str, event: &E) {
@@ -179,20 +208,22 @@ impl<'a> Context<'a> {
         self.digest = self.digest.wrapping_add(hash);
     }
 
-    /// The present events and digest.
+    /// The present events, digest and position in the random bytes.
     pub fn savepoint(&self) -> ContextSavepoint {
-        ContextSavepoint { events: self.events.len(), digest: self.digest }
+        ContextSavepoint { events: self.events.len(), digest: self.digest, random: self.random }
     }
 
-    /// Removes what was published or added to the digest since a savepoint of this context.
+    /// Removes what was published or added to the digest since a savepoint of this context. The
+    /// random bytes since then are drawn again.
     pub fn roll_back(&mut self, to: ContextSavepoint) {
         self.events.truncate(to.events);
         self.digest = to.digest;
+        self.random = to.random;
     }
 
-    /// A copy that outlives the call.
+    /// A copy that outlives the call, as the context was at a savepoint.
     #[doc(hidden)]
-    pub fn save(&self) -> SavedContext {
+    pub fn save(&self, at: ContextSavepoint) -> SavedContext {
         let Context { slot, index, time, version, session, encoding, date, first_number, .. } =
             *self;
         let identity = self.identity.to_owned();
@@ -206,7 +237,7 @@ impl<'a> Context<'a> {
             encoding,
             date,
             first_number,
-            service: self.service,
+            random: at.random,
             framework: self.framework,
         }
     }
@@ -218,11 +249,11 @@ impl SavedContext {
         let SavedContext { slot, index, time, version, session, encoding, date, .. } = *self;
         let mut events = Vec::new();
         let context = Context::new(slot, time, session, &self.identity, &mut events);
-        let SavedContext { service, first_number, framework, .. } = *self;
+        let SavedContext { random, first_number, framework, .. } = *self;
         call(&mut Context {
             index,
             version,
-            service,
+            random,
             encoding,
             date,
             first_number,

@@ -4,6 +4,7 @@ mod clock;
 pub(crate) mod conversion;
 pub(crate) mod cursor;
 pub(crate) mod dropping;
+pub(crate) mod fencing;
 pub(crate) mod history_mark;
 pub(crate) mod keys;
 pub(crate) mod overdue;
@@ -28,6 +29,7 @@ use serde::{Deserialize, Serialize};
 use twox_hash::XxHash3_64;
 
 use self::dropping::CommandWatch;
+use self::fencing::FencingNumber;
 use self::overdue::OverdueTimer;
 use self::recent_batches::RecentBatches;
 use self::snapshot::ReplicaExtension;
@@ -35,6 +37,7 @@ use self::types::CompactData;
 use self::value_hash::hash_after;
 use crate::base::ids::{Ballot, Origin, SessionId, Slot, Time};
 use crate::base::payload;
+use crate::base::seed::{RandomStream, Seed};
 use crate::base::version::FrameworkVersion;
 use crate::cluster::lease_setting::LeaseSetting;
 use crate::cluster::membership::{Configurations, Reconfigure};
@@ -81,6 +84,9 @@ pub struct Replica<S> {
     lineage: Lineage,
     recent: RecentBatches,
     drops: DropHistory,
+    /// The seed of the last announcement that had one.
+    seed: Option<Seed>,
+    pub(crate) fencing: FencingNumber,
     /// The dropped commands in the next slots. The driver learns them ahead of the log.
     planned_drops: BTreeSet<CommandPlace>,
     /// The deadline that was reported last; the outer `None`: none was reported yet.
@@ -149,6 +155,8 @@ impl<S: StateMachine> Replica<S> {
             lineage: Lineage::before_switch(Slot::FIRST),
             recent: RecentBatches::default(),
             drops: DropHistory::default(),
+            seed: None,
+            fencing: FencingNumber::default(),
             planned_drops: BTreeSet::new(),
             reported_deadline: None,
             overdue: None,
@@ -364,6 +372,7 @@ impl<S: StateMachine> Replica<S> {
         for to in (from..self.version_in(slot.next())).map(|version| version + 1) {
             let mut context = self.context(slot, "", events);
             context.version = to;
+            context.random = self.random_stream(slot, u32::MAX - to);
             context.encoding = self.encoding_in(to);
             self.machine.on_upgrade(&mut context, to);
             self.add_digest(&context);
@@ -392,17 +401,16 @@ impl<S: StateMachine> Replica<S> {
         let since = entry.since();
         match entry {
             ClusterEntry::Migrated(migrated) => self.run_migrated(slot, batch, &migrated),
-            ClusterEntry::Announce(Announcement { date, types }) => {
+            ClusterEntry::Announce(announcement) => {
                 self.framework = self.framework.max(since);
-                if let Some(types) = types
-                    && !self.extension.offsets.is_late(batch)
-                {
-                    self.adopt_types(types);
-                }
-                let mut events = Vec::new();
-                self.advance_clock(batch, Some(date));
-                self.run_timers(self.context(slot, "", &mut events), batch);
-                Ok(Applied { events, ..Applied::default() })
+                Ok(self.run_announcement(slot, batch, announcement))
+            }
+            ClusterEntry::AnnounceWithSeed(announcement, seed) => {
+                self.framework = self.framework.max(since);
+                self.seed = Some(seed);
+                let applied = self.run_announcement(slot, batch, announcement);
+                self.fencing.on_announcement(batch.by, slot, self.date());
+                Ok(applied)
             }
             ClusterEntry::Lease(change) => {
                 self.extension.lease = self.extension.lease.changed(change);
@@ -425,6 +433,18 @@ impl<S: StateMachine> Replica<S> {
                 Ok(applied)
             }
         }
+    }
+
+    fn run_announcement(&mut self, slot: Slot, batch: &Batch, announced: Announcement) -> Applied {
+        if let Some(types) = announced.types
+            && !self.extension.offsets.is_late(batch)
+        {
+            self.adopt_types(types);
+        }
+        let mut events = Vec::new();
+        self.advance_clock(batch, Some(announced.date));
+        self.run_timers(self.context(slot, "", &mut events), batch);
+        Applied { events, ..Applied::default() }
     }
 
     /// Advances replicated time, and runs the timers that are due.
@@ -456,6 +476,7 @@ impl<S: StateMachine> Replica<S> {
             let identity = &identities[identity as usize];
             let mut context = self.context(slot, identity, &mut events);
             context.index = index as u32;
+            context.random = self.random_stream(slot, context.index + 1);
             if let Some(watch) = &mut watch
                 && matches!(operation, Decoded::Run { .. } | Decoded::RunOnce { .. })
             {
@@ -478,12 +499,18 @@ impl<S: StateMachine> Replica<S> {
     ) -> Context<'a> {
         let mut context = Context::new(slot, self.time(), SessionId(0), identity, events);
         context.framework = self.framework;
-        context.service = S::NAME;
         context.version = self.version_in(slot);
         context.encoding = self.encoding_in(context.version);
         context.date = self.date();
         context.first_number = self.extension.first_number.max(1);
+        context.random = self.random_stream(slot, 0);
         context
+    }
+
+    /// The hooks before the commands of a slot share call 0. The commands follow from 1, and the
+    /// upgrades of the service count down from the highest number.
+    fn random_stream(&self, slot: Slot, call: u32) -> Option<RandomStream> {
+        self.seed.map(|seed| RandomStream::of_call(seed, slot.0, call))
     }
 
     /// Advances replicated time to the timestamp of a batch, ends expired sessions and calls the

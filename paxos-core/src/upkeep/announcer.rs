@@ -7,6 +7,7 @@ use super::allowance::Allowance;
 use super::replica_report::ReplicaSummary;
 use super::status::DateError;
 use crate::base::ids::{Ballot, NodeId, Slot, Time};
+use crate::base::seed::{RandomStream, Seed};
 use crate::protocol::announcement::{Announcement, ServiceTypes};
 use crate::protocol::entry::ClusterEntry;
 use crate::protocol::local::LocalMessage;
@@ -65,6 +66,8 @@ pub struct Announcer {
     corrected_lag: Option<Duration>,
     must_correct: bool,
     allowance: Allowance,
+    /// The source of a new seed for each announcement; `None` before version 5 of the framework.
+    seeds: Option<RandomStream>,
 }
 
 /// A date, and the local time at which it was current.
@@ -100,6 +103,16 @@ impl Announcer {
             must_correct: false,
             // The overdraft counts the correction that undoes one for late reports.
             allowance: Allowance::new(CORRECTIONS_AT_ONCE, 1),
+            seeds: None,
+        }
+    }
+
+    /// From now on, each announcement has a seed that follows from this secret. The first call
+    /// makes one due, so that a cluster has a seed soon after its switch.
+    pub fn announce_seeds(&mut self, secret: Seed) {
+        if self.seeds.is_none() {
+            self.seeds = Some(RandomStream::new(secret));
+            self.must_correct = true;
         }
     }
 
@@ -239,7 +252,11 @@ impl Announcer {
         self.slot = None;
         self.proposed = Some(((ballot, version), Reading { date, at: now }));
         let types = (last.is_none() && version == self.types.version).then(|| self.types.clone());
-        let entry = ClusterEntry::Announce(Announcement { date, types });
+        let announcement = Announcement { date, types };
+        let entry = match &mut self.seeds {
+            Some(seeds) => ClusterEntry::AnnounceWithSeed(announcement, seeds.next_seed()),
+            None => ClusterEntry::Announce(announcement),
+        };
         Some(LocalMessage::Propose { ticket: 0, proposal: Proposal::Commands(entry.encode()) })
     }
 

@@ -2,7 +2,7 @@
 //!
 //! | duty | inputs | effects |
 //! |---|---|---|
-//! | dates | own clock, dates of peers, applied date | date to peers; announcement |
+//! | dates | own clock, dates of peers, applied date | date to peers; announcement with a seed |
 //! | hashes | digests of the replica, of snapshots and of peers | digests to peers; alarm |
 //! | priorities | measurements, priorities of peers | priority to peers and roles |
 //! | timers and lease | measurements, replicated lease | both to the roles; change of the lease |
@@ -41,6 +41,7 @@ use bytes::Bytes;
 use self::condition::Condition;
 use self::routing::Duty;
 use crate::base::ids::{Ballot, NodeId, Slot, Time};
+use crate::base::seed::Seed;
 use crate::base::version::FrameworkVersion;
 use crate::cluster::formation::refuses_clients;
 use crate::protocol::announcement::ServiceTypes;
@@ -72,6 +73,8 @@ pub struct UpkeepOptions {
     pub incarnation: u64,
     /// The types of its service.
     pub types: ServiceTypes,
+    /// Random bytes of its host. The seeds that it announces follow from them.
+    pub secret: Seed,
     /// The version that its data directory names. Default: the latest.
     pub stored: FrameworkVersion,
     /// The highest version to which it agrees to switch. Default: the latest.
@@ -92,11 +95,12 @@ pub struct UpkeepOptions {
 
 impl UpkeepOptions {
     /// The defaults for one run of a node.
-    pub fn new(me: NodeId, incarnation: u64, types: ServiceTypes) -> Self {
+    pub fn new(me: NodeId, incarnation: u64, types: ServiceTypes, secret: Seed) -> Self {
         UpkeepOptions {
             me,
             incarnation,
             types,
+            secret,
             stored: FrameworkVersion::LATEST,
             offered: FrameworkVersion::LATEST,
             initial_lease: Duration::ZERO,
@@ -299,6 +303,7 @@ impl Upkeep {
             self.first_batch_at = Some(now.after(timeout));
             self.dates_until = now.after(DATES_TIMEOUT);
             self.announcer.on_leader_change();
+            self.status.fencing_number = None;
             self.find_first_batch();
             self.find_turn();
         }
@@ -353,6 +358,9 @@ impl Upkeep {
         }
         if !std::mem::replace(&mut self.announces_dates, true) {
             out.push(UpkeepEffect::Roles(Input::AnnouncesDates));
+        }
+        if self.upgrader.required().has_seeds() {
+            self.announcer.announce_seeds(self.options.secret);
         }
         let Some(ballot) = self.proposes_under(readings) else { return };
         if self.is_forming() || self.awaits_dates(readings.now) {
@@ -424,6 +432,16 @@ impl Upkeep {
     fn find_first_batch(&mut self) {
         let current = self.own_batch.filter(|(ballot, _)| Some(*ballot) == self.status.leader);
         self.status.first_batch = current.map(|(_, slot)| slot);
+        // A leadership keeps its number across the switch, because a new one restarts its task.
+        if self.status.fencing_number.is_none()
+            && let Some((ballot, slot)) = current
+        {
+            self.status.fencing_number = if self.upgrader.required().has_seeds() {
+                self.status.replica.and_then(|replica| replica.fencing.of(ballot))
+            } else {
+                Some(slot.0)
+            };
+        }
     }
 
     fn find_turn(&mut self) {

@@ -8,6 +8,7 @@ use crate::base::version::FrameworkVersion;
 use crate::cluster::lease_setting::LeaseSetting;
 use crate::protocol::digests::LogDigest;
 use crate::protocol::value::Value;
+use crate::service::replica::fencing::FencingNumber;
 use crate::service::replica::{AcceptedEncodings, Replica};
 use crate::service::state_machine::StateMachine;
 
@@ -27,6 +28,7 @@ pub struct ReplicaSummary {
     pub date: Option<Duration>,
     /// The highest stamp of a batch.
     pub(super) stamp: Time,
+    pub(super) fencing: FencingNumber,
 }
 
 impl ReplicaSummary {
@@ -39,6 +41,7 @@ impl ReplicaSummary {
             encodings: replica.accepted_encodings(),
             date: replica.date(),
             stamp: replica.highest_stamp(),
+            fencing: replica.fencing,
         }
     }
 }

@@ -26,6 +26,8 @@ pub struct UpkeepStatus {
     pub leader: Option<Ballot>,
     /// While this node leads: the slot of the first batch of this leadership, once it is applied.
     pub first_batch: Option<Slot>,
+    /// While this node leads: the fencing number of this leadership, once it has one.
+    pub fencing_number: Option<u64>,
     /// The version that the program of every member must support.
     pub required: FrameworkVersion,
     /// The version that the data directory names.
@@ -93,6 +95,7 @@ impl UpkeepStatus {
             me,
             leader: None,
             first_batch: None,
+            fencing_number: None,
             required: stored,
             stored,
             holds_upgrade: false,

@@ -43,7 +43,7 @@ impl Leader {
         let configurations = Configurations::genesis(voters(nodes));
         let replica = Replica::<Sum>::new(configurations.clone());
         let upkeep = Upkeep::new(
-            UpkeepOptions::new(ME, 1, Replica::<Sum>::types()),
+            UpkeepOptions::new(ME, 1, Replica::<Sum>::types(), Default::default()),
             MembershipStatus { configurations, settled: true },
             DivergenceCheck::new(ME, 1, 0),
             Some(ReplicaSummary::of(&replica)),
@@ -74,7 +74,7 @@ impl Leader {
         for effect in effects {
             if let UpkeepEffect::Local(LocalMessage::Propose { ticket, proposal }) = effect
                 && let Proposal::Commands(bytes) = proposal
-                && let Some(ClusterEntry::Announce(_)) = ClusterEntry::decode(&bytes)
+                && ClusterEntry::decode(&bytes).is_some_and(|entry| entry.announcement().is_some())
             {
                 self.sent = Some((ticket, bytes));
                 self.announcements += 1;

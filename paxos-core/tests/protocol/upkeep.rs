@@ -49,7 +49,7 @@ impl Leader {
         let is_of_formation = is_forming(&membership);
         let configurations = Configurations::genesis(membership);
         let replica = Replica::<Sum>::new(configurations.clone());
-        let mut options = UpkeepOptions::new(ME, 1, Replica::<Sum>::types());
+        let mut options = UpkeepOptions::new(ME, 1, Replica::<Sum>::types(), Default::default());
         options.initial_lease = 100 * MS;
         options.stored = stored;
         options.is_of_formation = is_of_formation;

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use paxos_core::Random;
+use paxos_core::internal::Seed;
 use quinn::{AsyncUdpSocket, Runtime, TokioRuntime};
 use socket2::{Domain, Socket, Type};
 use tokio::io::Interest;
@@ -188,6 +189,18 @@ impl Entropy {
             Entropy::System => getrandom::u64(),
             Entropy::Seeded(random) => Ok(random.lock().draw()),
         }
+    }
+
+    /// Returns 32 random bytes.
+    ///
+    /// # Errors
+    /// If the operating system provides no randomness.
+    pub fn draw_seed(&self) -> Result<Seed, getrandom::Error> {
+        let mut seed = Seed::default();
+        for word in seed.0.as_chunks_mut().0 {
+            *word = self.draw()?.to_le_bytes();
+        }
+        Ok(seed)
     }
 
     /// The seed for the random choices of QUIC; `None`: QUIC uses the operating system.

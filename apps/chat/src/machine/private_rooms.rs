@@ -97,7 +97,7 @@ impl ChatService {
             return Ok(NO_MESSAGES);
         }
         self.members.remove(name);
-        if context.version >= 4 {
+        if legacy::closes_ended_rooms(context) {
             self.closed.insert(name.to_owned());
         }
         let deleted = self.delete(name)?;

@@ -4,11 +4,9 @@ use std::fmt;
 use std::str::FromStr;
 
 use paxos_actors::Context;
+use paxos_actors::service::FrameworkVersion;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
-
-/// The name of the service.
-pub(crate) const SERVICE: &str = "lock";
 
 /// The first version in which numbers follow the date, and the service notes its longest ttl.
 pub(crate) const DATED_SINCE: u32 = 5;
@@ -16,7 +14,7 @@ pub(crate) const DATED_SINCE: u32 = 5;
 /// Whether the rules of version 5 apply. A service that contains this one may have run its own
 /// version 5 with an earlier release, and its log must replay by the old rules.
 pub(crate) fn is_dated(context: &Context<'_>) -> bool {
-    context.service == SERVICE && context.version >= DATED_SINCE
+    context.version >= DATED_SINCE && context.framework_version() >= FrameworkVersion::V5
 }
 
 /// The session or token after `last`. No node can notice that all disks have gone back to an

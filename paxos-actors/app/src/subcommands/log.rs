@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 use paxos_actors::config::StartError;
 use paxos_actors::internal::{Inspection, LocatedRecord, LoggedCommand, SegmentReport};
-use paxos_core::internal::{BatchContent, ClusterEntry, DropEntry, Record};
+use paxos_core::internal::{BatchContent, ClusterEntry, DropEntry, Record, Seed};
 use paxos_core::{Slot, StateMachine, Value};
 use serde::Serialize;
 
@@ -102,6 +102,7 @@ impl Dump {
                     };
                     let commands = value.map(decode).unwrap_or_default();
                     let drop_entry = value.and_then(drop_entry_in);
+                    let record = &without_seed(record);
                     let line = Line { segment, offset, group, record, commands, drop_entry };
                     output.result(&line, &line)?;
                 }
@@ -157,6 +158,19 @@ impl fmt::Display for Line<'_> {
             None => Ok(()),
         }
     }
+}
+
+/// A dump gets attached to reports, and a seed would reveal the tokens of the service.
+fn without_seed(record: &Record) -> Record {
+    let mut hidden = record.clone();
+    if let Record::Accepted { value: Value::Commands(batch), .. }
+    | Record::Chosen { value: Some(Value::Commands(batch)), .. } = &mut hidden
+        && let Some(ClusterEntry::AnnounceWithSeed(announced, _)) =
+            ClusterEntry::decode(&batch.bytes)
+    {
+        batch.bytes = ClusterEntry::AnnounceWithSeed(announced, Seed::default()).encode();
+    }
+    hidden
 }
 
 fn drop_entry_in(value: &Value) -> Option<DropEntry> {

@@ -6,7 +6,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::base::ids::{Ballot, Time};
 use crate::base::version::VersionEnvelope;
-use crate::protocol::announcement::Announcement;
 use crate::protocol::entry::ClusterEntry;
 use crate::protocol::value::{Proposal, Value};
 
@@ -38,24 +37,25 @@ impl WaitingProposal {
     }
 
     pub(super) fn is_announcement(&self) -> bool {
-        self.announcement().is_some()
+        self.entry().is_some_and(|entry| entry.announcement().is_some())
     }
 
     /// The value for a slot that is free at `now`. Replicas count the date from the stamp of its
     /// announcement, so the announced date advances by the wait.
     pub(super) fn into_value(mut self, now: Time, stamp: Time, by: Ballot) -> Value {
-        if let (Some(mut announcement), Some(since)) = (self.announcement(), self.since) {
-            announcement.date = announcement.date.saturating_add(now.since(since));
-            self.proposal = Proposal::Commands(ClusterEntry::Announce(announcement).encode());
+        if let Some(since) = self.since
+            && let Some(mut entry) = self.entry()
+            && let ClusterEntry::Announce(announced) | ClusterEntry::AnnounceWithSeed(announced, _) =
+                &mut entry
+        {
+            announced.date = announced.date.saturating_add(now.since(since));
+            self.proposal = Proposal::Commands(entry.encode());
         }
         self.proposal.stamped(stamp, by)
     }
 
-    fn announcement(&self) -> Option<Announcement> {
+    fn entry(&self) -> Option<ClusterEntry> {
         let Proposal::Commands(bytes) = &self.proposal else { return None };
-        let ClusterEntry::Announce(announcement) = ClusterEntry::decode(bytes)? else {
-            return None;
-        };
-        Some(announcement)
+        ClusterEntry::decode(bytes)
     }
 }

@@ -96,13 +96,13 @@ impl LogCursor {
             }
             Value::Commands(batch) => {
                 let (date, switches) = match batch.content() {
-                    BatchContent::Entry(ClusterEntry::Announce(announced)) => {
-                        (Some(announced.date), true)
-                    }
                     BatchContent::Entry(ClusterEntry::Migrated(_))
                     | BatchContent::Tick
                     | BatchContent::Commands(_) => (None, false),
-                    BatchContent::Entry(entry) => (None, entry.since().has_dates_and_hashes()),
+                    BatchContent::Entry(entry) => {
+                        let date = entry.announcement().map(|announced| announced.date);
+                        (date, entry.since().has_dates_and_hashes())
+                    }
                 };
                 if self.has_dates_and_hashes || date.is_some() {
                     self.offsets.on_batch(self.stamp, batch, date);

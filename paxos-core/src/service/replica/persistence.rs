@@ -70,6 +70,8 @@ impl<S: StateMachine> Replica<S> {
             lineage: Some(Cow::Borrowed(&self.lineage)),
             recent: self.recent.clone(),
             drops: Cow::Borrowed(&self.drops),
+            seed: self.seed,
+            fencing: self.fencing,
             layout: has_layout.then(|| Self::state_layout(self.version_in(self.next))).flatten(),
         }
     }
@@ -147,6 +149,8 @@ impl<S: StateMachine> Replica<S> {
                 .map_or(Lineage::before_switch(snapshot.next), Cow::into_owned),
             recent: snapshot.recent,
             drops: snapshot.drops.into_owned(),
+            seed: snapshot.seed,
+            fencing: snapshot.fencing,
             planned_drops: BTreeSet::new(),
             reported_deadline: None,
             overdue: None,
@@ -195,6 +199,8 @@ impl<S: StateMachine> Replica<S> {
         self.lineage = Lineage::begin(self.next, self.extension.values);
         self.recent = RecentBatches::default();
         self.drops = DropHistory::default();
+        self.seed = None;
+        self.fencing.forget_owner();
         self.sessions.skip_to(first_number);
         self.machine.on_restore(first_number);
     }

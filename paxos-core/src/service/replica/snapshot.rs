@@ -7,8 +7,10 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize, Serializer};
 
 use super::clock::StampOffsets;
+use super::fencing::FencingNumber;
 use super::recent_batches::RecentBatches;
 use crate::base::ids::{Ballot, Slot, Time};
+use crate::base::seed::Seed;
 use crate::base::version::{FrameworkVersion, VersionEnvelope};
 use crate::cluster::lease_setting::LeaseSetting;
 use crate::cluster::membership::Configurations;
@@ -49,6 +51,8 @@ pub fn snapshot_for_new_cluster(
     snapshot.extension.lease = LeaseSetting::default();
     snapshot.recent = RecentBatches::default();
     snapshot.drops = Cow::default();
+    snapshot.seed = None;
+    snapshot.fencing.forget_owner();
     Ok((snapshot.next, snapshot.encode()))
 }
 
@@ -78,9 +82,14 @@ pub(super) struct Snapshot<'a> {
     pub(super) lineage: Option<Cow<'a, Lineage>>,
     #[serde(skip)]
     pub(super) recent: RecentBatches,
-    /// Version 4 appends them, unless there are none.
+    /// From version 4 on, they follow `recent`. That version leaves them out if there are none.
     #[serde(skip)]
     pub(super) drops: Cow<'a, DropHistory>,
+    /// From version 5 on, this and `fencing` follow the drops.
+    #[serde(skip)]
+    pub(super) seed: Option<Seed>,
+    #[serde(skip)]
+    pub(super) fencing: FencingNumber,
 }
 
 /// The fields of a [`Snapshot`] before `configurations`.
@@ -115,7 +124,10 @@ impl<'a> Snapshot<'a> {
             FrameworkVersion::V2 => encode(&VersionEnvelope::new(version, (parts, &self.keys))),
             _ => {
                 let parts = (parts, &self.keys, &self.lineage, &self.recent);
-                if self.drops.places().is_empty() {
+                if version >= FrameworkVersion::V5 {
+                    let parts = (parts, &self.drops, self.seed, self.fencing);
+                    encode(&VersionEnvelope::new(version, parts))
+                } else if self.drops.places().is_empty() {
                     encode(&VersionEnvelope::new(version, parts))
                 } else {
                     encode(&VersionEnvelope::new(version, (parts, &self.drops)))
@@ -165,9 +177,14 @@ impl<'a> Snapshot<'a> {
             return Ok(Snapshot { keys: keys.map_err(invalid)?, ..snapshot });
         }
         let ((keys, lineage, recent), rest) = postcard::take_from_bytes(rest).map_err(invalid)?;
+        let snapshot = Snapshot { keys, lineage, recent, ..snapshot };
+        if version >= FrameworkVersion::V5 {
+            let (drops, seed, fencing) = postcard::from_bytes(rest).map_err(invalid)?;
+            return Ok(Snapshot { drops, seed, fencing, ..snapshot });
+        }
         let has_drops = version >= FrameworkVersion::V4 && !rest.is_empty();
         let drops = if has_drops { postcard::from_bytes(rest) } else { Ok(Cow::default()) };
-        Ok(Snapshot { keys, lineage, recent, drops: drops.map_err(invalid)?, ..snapshot })
+        Ok(Snapshot { drops: drops.map_err(invalid)?, ..snapshot })
     }
 }
 

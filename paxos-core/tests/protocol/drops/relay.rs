@@ -34,7 +34,7 @@ enum Relayed {
 impl Node {
     fn with_leader(leader: u64) -> Self {
         let upkeep = Upkeep::new(
-            UpkeepOptions::new(ME, 1, Replica::<Sum>::types()),
+            UpkeepOptions::new(ME, 1, Replica::<Sum>::types(), Default::default()),
             MembershipStatus { configurations: genesis(), settled: true },
             DivergenceCheck::new(ME, 1, 0),
             None,

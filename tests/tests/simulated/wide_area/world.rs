@@ -159,7 +159,8 @@ impl Seen {
             NodeStep::Applied { slot, value } => {
                 self.next.insert(node, slot.next());
                 if let Value::Commands(batch) = value
-                    && let Some(ClusterEntry::Announce(_)) = ClusterEntry::decode(&batch.bytes)
+                    && let Some(entry) = ClusterEntry::decode(&batch.bytes)
+                    && entry.announcement().is_some()
                 {
                     self.announcements.insert(*slot);
                 }

@@ -197,11 +197,11 @@ fn before_version_5_numbers_ignore_the_date_and_the_state_has_no_note() {
 }
 
 #[test]
-fn within_version_5_of_another_service_numbers_ignore_the_date() {
+fn in_old_slots_of_a_service_that_contains_the_locks_numbers_ignore_the_date() {
     let mut events = Vec::new();
     let context = Context::new(Slot(1), Time(0), SessionId(1), "client/ada", &mut events);
+    let context = context.with_framework_version(paxos_actors::service::FrameworkVersion::V4);
     let mut context = context.with_date(Duration::from_micros(FIRST));
-    context.service = "shop";
     context.version = 5;
     let open = crate::LockCommand::Open { times: TERMS, client: ClientInfo::default() };
     assert_eq!(

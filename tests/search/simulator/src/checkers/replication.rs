@@ -27,7 +27,9 @@ fn hash(value: &impl Hash) -> u64 {
 
 fn announcement(bytes: &[u8]) -> Option<Announcement> {
     match ClusterEntry::decode(bytes)? {
-        ClusterEntry::Announce(announcement) => Some(announcement),
+        ClusterEntry::Announce(announcement) | ClusterEntry::AnnounceWithSeed(announcement, _) => {
+            Some(announcement)
+        }
         _ => None,
     }
 }

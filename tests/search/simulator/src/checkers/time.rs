@@ -151,7 +151,7 @@ impl Timeline {
         moment.stamped_at = self.stamped.get(&moment.last_batch).copied();
         let entry = ClusterEntry::decode(&batch.bytes);
         let announced = match &entry {
-            Some(ClusterEntry::Announce(announcement)) => Some(announcement.date),
+            Some(entry) => entry.announcement().map(|announcement| announcement.date),
             _ => None,
         };
         // An announcement switches the version before its own slot, and an upgrade after it.

@@ -50,7 +50,8 @@ impl World<'_> {
         // tolerance.
         if self.clocks_are_accurate()
             && let LocalMessage::Propose { proposal: Proposal::Commands(bytes), .. } = message
-            && let Some(ClusterEntry::Announce(announcement)) = ClusterEntry::decode(bytes)
+            && let Some(entry) = ClusterEntry::decode(bytes)
+            && let Some(announcement) = entry.announcement()
         {
             let real = self.real_date();
             self.record_date(node, node, real);

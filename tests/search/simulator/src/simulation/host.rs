@@ -8,7 +8,7 @@ use paxos_actors::internal::{
     DataIdentity, Disk, LogOptions, MemoryDisk, OpenedGate, Snapshots, format, open_log,
 };
 use paxos_core::internal::{
-    ClusterId, Fork, GateOptions, Life, Recovered, Replica, ServiceTypes, UpkeepOptions,
+    ClusterId, Fork, GateOptions, Life, Recovered, Replica, Seed, ServiceTypes, UpkeepOptions,
 };
 use paxos_core::{FrameworkVersion, MemberRole, NodeId, Time};
 
@@ -103,7 +103,9 @@ impl Host {
 
     pub(super) fn upkeep_options(&self, incarnation: u64, plan: &Plan) -> UpkeepOptions {
         let is_first = self.release == FrameworkVersion::V1;
-        let mut options = UpkeepOptions::new(self.me, incarnation, TYPES.clone());
+        let words = [self.me.0, incarnation, plan.adaptation.seed, 0].map(u64::to_le_bytes);
+        let secret = Seed(words.as_flattened().try_into().expect("four words have 32 bytes"));
+        let mut options = UpkeepOptions::new(self.me, incarnation, TYPES.clone(), secret);
         options.stored = self.format;
         options.offered = self.release;
         options.initial_lease = plan.membership.lease;

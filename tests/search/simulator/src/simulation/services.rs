@@ -185,7 +185,7 @@ impl Services {
         self.deviation.set(Some(deviation));
     }
 
-    /// Calls the lock service as if it were the service of the cluster.
+    /// Calls the lock service with a date that keeps its numbers small.
     fn with_locks<T>(
         &mut self,
         context: &mut Context<'_>,
@@ -193,7 +193,6 @@ impl Services {
     ) -> T {
         let date = context.date();
         let version = context.version;
-        context.service = LockServiceV2::NAME;
         context.set_date(date.map(date_for_locks));
         match self.deviation.get() {
             Some(Deviation::LocksWithoutDate) => context.set_date(None),
@@ -201,7 +200,6 @@ impl Services {
             _ => {}
         }
         let result = call(&mut self.locks, context);
-        context.service = Self::NAME;
         context.version = version;
         context.set_date(date);
         result
