@@ -1,12 +1,29 @@
-//! Answers the calls of a continuous backup.
+//! Answers the calls of backups.
 
 use paxos_core::internal::HistoryMark;
-use paxos_net::internal::{BackupProgress, LogPage, LogPageRequest, Response};
+use paxos_net::internal::{BackupProgress, Call, Caller, LogPage, LogPageRequest, Response};
 use paxos_net::protocol::Refused;
 
 use crate::log::LogReaderId;
 use crate::runtime::chosen_log::ChosenRead;
 use crate::runtime::router::Router;
+
+/// The refusal for a backup whose program cannot read the log and the snapshots of the cluster.
+pub(super) fn refuse_outdated(router: &Router, caller: &Caller, call: &Call) -> Option<Refused> {
+    let is_of_backup =
+        matches!(call, Call::ReadLog(_) | Call::ReportBackup(_) | Call::SnapshotChunk { .. });
+    if !is_of_backup || caller.framework >= router.upkeep.status().required {
+        return None;
+    }
+    // Only this refusal both ends a continuous backup of 0.5.0 and carries a text. That program
+    // appends "is not an admin, and this request needs an admin's certificate".
+    let identity = format!(
+        "the cluster has switched to the formats of release {}: run `backup` with the new \
+         program, which continues in the same folder. For backups, the old program",
+        env!("CARGO_PKG_VERSION")
+    );
+    Some(Refused::NotAllowed { identity })
+}
 
 pub(super) fn read_log(
     router: &Router,
@@ -28,9 +45,9 @@ pub(super) fn read_log(
     });
 }
 
-pub(super) fn report(router: &Router, progress: BackupProgress) -> Response {
+pub(super) fn report(router: &Router, caller: &Caller, progress: BackupProgress) -> Response {
     router.chosen_log.hold(LogReaderId::Client(progress.backup), progress.needs);
-    router.backups.on_report(router.clock.now(), router.clock.date(), progress);
+    router.backups.on_report(router.clock.now(), router.clock.date(), caller.framework, progress);
     Response::Noted
 }
 

@@ -179,7 +179,7 @@ impl Ingress {
             Call::ChangeKeyLimits(change) => {
                 self.change_setting(caller, &ClusterEntry::KeyLimits(change))
             }
-            Call::ReportBackup(progress) => backup_calls::report(router, progress),
+            Call::ReportBackup(progress) => backup_calls::report(router, caller, progress),
             Call::CompareHistory(log) => backup_calls::compare(router, &log),
             Call::ReadResults(slots) => Response::Results(router.results.within(slots)),
             Call::ForgetBackups => {
@@ -390,6 +390,16 @@ impl Service for Ingress {
     }
 
     fn requests(&self, caller: Caller, mut requests: Vec<ClientRequest>) {
+        if caller.framework < FrameworkVersion::LATEST {
+            requests.retain(|ClientRequest { id, call, .. }| {
+                let Some(why) = backup_calls::refuse_outdated(&self.router, &caller, call) else {
+                    return true;
+                };
+                let response = Response::Refused(why);
+                caller.replies.send(vec![ClientResponse { id: *id, leader: None, response }]);
+                false
+            });
+        }
         for request in requests.extract_if(.., |request| request.call.bypasses_gateway()) {
             self.serve(&caller, request);
         }

@@ -7,7 +7,7 @@ use actix::{Actor, ActorContext, Context, Handler, Recipient};
 use paxos_core::internal::{
     Measurements, Paths, Readings, Upkeep, UpkeepEffect, UpkeepInput, format_duration,
 };
-use paxos_core::{Effect, Input, NodeId, RoleKind, Time};
+use paxos_core::{Effect, FrameworkVersion, Input, NodeId, RoleKind, Time};
 
 use super::deadline::DeadlineTimer;
 use super::role::MAILBOX;
@@ -115,6 +115,8 @@ impl UpkeepActor {
         readings.is_log_full = !router.backpressure.accepts_proposals();
         readings.service_call = router.upkeep.step();
         readings.has_stopped = router.forks.has_stopped();
+        readings.has_outdated_backup = self.upkeep.status().required < FrameworkVersion::LATEST
+            && router.backups.may_have_outdated(now);
         let mut effects = std::mem::take(&mut self.effects);
         self.upkeep.handle(readings, input, &mut effects);
         self.publish();

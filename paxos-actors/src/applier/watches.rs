@@ -338,7 +338,13 @@ mod tests {
     fn request(id: u64, after: Position) -> WatchRequest {
         let replies = Replies::to(|_| {});
         let identity = format!("client/{}", id % 3).into();
-        let caller = Arc::new(Caller { identity, connection: 1, peer: false, replies });
+        let caller = Arc::new(Caller {
+            identity,
+            connection: 1,
+            peer: false,
+            framework: paxos_core::FrameworkVersion::LATEST,
+            replies,
+        });
         let topics = vec![TopicFilter::Exact("a".to_owned())];
         WatchRequest { caller, id, topics, after, max: 10, until: Time(100) }
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use actix::{Message, Recipient};
 use parking_lot::Mutex;
-use paxos_core::Time;
+use paxos_core::{FrameworkVersion, Time};
 use paxos_net::internal::{BackupCondition, BackupProgress};
 
 /// A further backup replaces the one that has been silent longest.
@@ -35,8 +35,14 @@ impl KnownBackups {
         KnownBackups { reports: Mutex::new(reports.collect()), log }
     }
 
-    /// The clock of the node shows `date`.
-    pub(crate) fn on_report(&self, now: Time, date: Duration, mut progress: BackupProgress) {
+    /// The clock of the node shows `date`, and the backup supports up to the version `framework`.
+    pub(crate) fn on_report(
+        &self,
+        now: Time,
+        date: Duration,
+        framework: FrameworkVersion,
+        mut progress: BackupProgress,
+    ) {
         let mut reports = self.reports.lock();
         // The restart of a backup does not end its lag.
         if let Some((at, earlier)) = reports.get(&progress.backup) {
@@ -45,6 +51,7 @@ impl KnownBackups {
         }
         let mut condition = BackupCondition::default();
         condition.progress = Some(progress);
+        condition.is_outdated = framework < FrameworkVersion::LATEST;
         condition.clock_difference = progress.clock.unwrap_or(date).abs_diff(date);
         if reports.insert(progress.backup, (now, condition)).is_some() {
             return;
@@ -58,6 +65,15 @@ impl KnownBackups {
             reports.remove(&oldest);
         }
         self.store(&reports);
+    }
+
+    /// Whether a switch of the framework could end a running backup. After its own start, the node
+    /// does not know the release of a backup until that reports again.
+    pub(crate) fn may_have_outdated(&self, now: Time) -> bool {
+        let reports = self.reports.lock();
+        let mut conditions = reports.values().map(|report| condition_at(now, *report));
+        conditions
+            .any(|backup| !backup.is_silent() && (backup.is_outdated || backup.progress.is_none()))
     }
 
     /// Returns the numbers of the forgotten backups.
@@ -116,10 +132,15 @@ mod tests {
         let mut progress = BackupProgress::default();
         progress.lag = Some(seconds(1));
         progress.failed_bases = 3;
-        backups.on_report(at(0), Duration::ZERO, progress);
+        backups.on_report(at(0), Duration::ZERO, FrameworkVersion::LATEST, progress);
         assert_eq!(measured(&backups.conditions(at(5))), [(seconds(1), progress)]);
         assert_eq!(measured(&backups.conditions(at(50))), [(seconds(51), progress)]);
-        backups.on_report(at(60), Duration::ZERO, BackupProgress::default());
+        backups.on_report(
+            at(60),
+            Duration::ZERO,
+            FrameworkVersion::LATEST,
+            BackupProgress::default(),
+        );
         progress.lag = Some(seconds(61));
         progress.failed_bases = 0;
         assert_eq!(measured(&backups.conditions(at(60))), [(seconds(61), progress)]);
@@ -127,19 +148,32 @@ mod tests {
         assert!(backups.conditions(at(4000))[&0].is_silent());
         for backup in 0..20 {
             progress.backup = backup;
-            backups.on_report(at(4000), Duration::ZERO, progress);
+            backups.on_report(at(4000), Duration::ZERO, FrameworkVersion::LATEST, progress);
         }
         assert_eq!(measured(&backups.conditions(at(4000))).len(), BACKUPS_MAX);
+    }
+
+    #[actix_rt::test]
+    async fn only_a_running_backup_of_an_earlier_or_unknown_release_holds_the_switch() {
+        let log = router().backups.log.clone();
+        let backups = KnownBackups::new(at(0), &[0], log);
+        assert!(backups.may_have_outdated(at(5)));
+        assert!(!backups.may_have_outdated(at(10)));
+        backups.on_report(at(20), Duration::ZERO, FrameworkVersion::V4, BackupProgress::default());
+        assert!(backups.may_have_outdated(at(25)));
+        assert!(!backups.may_have_outdated(at(30)));
+        backups.on_report(at(40), Duration::ZERO, FrameworkVersion::V5, BackupProgress::default());
+        assert!(!backups.may_have_outdated(at(41)));
     }
 
     #[actix_rt::test]
     async fn an_upgraded_backup_replaces_its_former_number() {
         let backups = &router().backups;
         let mut progress = BackupProgress::default();
-        backups.on_report(at(0), Duration::ZERO, progress);
+        backups.on_report(at(0), Duration::ZERO, FrameworkVersion::LATEST, progress);
         progress.backup = 7;
         progress.replaces = Some(0);
-        backups.on_report(at(1), Duration::ZERO, progress);
+        backups.on_report(at(1), Duration::ZERO, FrameworkVersion::LATEST, progress);
         assert!(backups.forget_silent(at(2)).is_empty());
         assert_eq!(backups.forget_silent(at(60)), [7]);
     }

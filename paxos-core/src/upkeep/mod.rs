@@ -190,6 +190,7 @@ impl Upkeep {
     /// its first command has the date. A cluster that forms is the exception: it takes no commands,
     /// and its learners need the leader for their rejoin.
     pub fn handle(&mut self, readings: Readings, input: UpkeepInput, out: &mut Vec<UpkeepEffect>) {
+        self.upgrader.set_waiting(readings.has_outdated_backup);
         self.on_input(readings, input, out);
         let reports = self.report_at <= readings.now;
         if reports {

@@ -45,6 +45,8 @@ pub struct Readings {
     pub service_call: Option<u64>,
     /// Whether the node has stopped serving at a fork.
     pub has_stopped: bool,
+    /// Whether a continuous backup may follow the cluster that a switch of the framework would end.
+    pub has_outdated_backup: bool,
 }
 
 impl Readings {

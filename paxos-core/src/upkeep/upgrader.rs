@@ -30,6 +30,8 @@ pub struct Upgrader {
     me: NodeId,
     offered: FrameworkVersion,
     required: FrameworkVersion,
+    /// While this is set, the node offers only the required version.
+    is_waiting: bool,
     /// The version of the replica on this node.
     applied: FrameworkVersion,
     /// The ballot under which this node leads, once it knows the slots of earlier leaders.
@@ -56,6 +58,7 @@ impl Upgrader {
             me,
             offered,
             required,
+            is_waiting: false,
             applied: FrameworkVersion::V1,
             leading: None,
             is_elected: false,
@@ -74,6 +77,11 @@ impl Upgrader {
     /// Whether this node keeps the cluster below the latest version of its program.
     pub fn holds(&self) -> bool {
         self.offered.max(self.required) < FrameworkVersion::LATEST
+    }
+
+    /// Says whether the switch has to wait for something besides the members.
+    pub fn set_waiting(&mut self, is_waiting: bool) {
+        self.is_waiting = is_waiting;
     }
 
     /// The replica on this node runs this version.
@@ -95,7 +103,7 @@ impl Upgrader {
         match *message {
             UpkeepMessage::AskVersions { round } => Some(UpkeepMessage::Versions {
                 round,
-                offered: self.offered,
+                offered: self.offer(),
                 required: self.required,
             }),
             UpkeepMessage::Versions { round, offered, required } => {
@@ -117,7 +125,7 @@ impl Upgrader {
         self.ask_at = now.after(INTERVAL);
         self.round.1 += 1;
         self.offers = needed(known).into_iter().map(|node| (node, None)).collect();
-        self.record_offer(self.me, self.offered);
+        self.record_offer(self.me, self.offer());
         Some(UpkeepMessage::AskVersions { round: self.round })
     }
 
@@ -138,6 +146,10 @@ impl Upgrader {
         let proposal = Proposal::Commands(ClusterEntry::Upgrade(version).encode());
         // No gateway waits for the result, and no ticket of a gateway is 0.
         Some(LocalMessage::Propose { ticket: 0, proposal })
+    }
+
+    fn offer(&self) -> FrameworkVersion {
+        if self.is_waiting { self.offered.min(self.required) } else { self.offered }
     }
 
     fn record_offer(&mut self, node: NodeId, offered: FrameworkVersion) {
@@ -214,6 +226,22 @@ mod tests {
         let later = now.after(INTERVAL);
         assert_eq!(leader.ask(later, &members(3)), None);
         assert_eq!(leader.propose(later, &members(3)), None);
+    }
+
+    #[test]
+    fn one_waiting_member_holds_the_switch() {
+        let mut leader = leader(ElectionPhase::Ready, V1);
+        let mut member = Upgrader::new(NodeId(2), 1, V2, V1);
+        for (round, (leader_waits, member_waits)) in
+            (0..).zip([(true, false), (false, true), (false, false)])
+        {
+            let now = Time(0).after(INTERVAL * round);
+            leader.set_waiting(leader_waits);
+            member.set_waiting(member_waits);
+            let question = leader.ask(now, &members(2)).unwrap();
+            leader.on_message(NodeId(2), &member.on_message(NodeId(1), &question).unwrap());
+            assert_eq!(leader.propose(now, &members(2)).is_some(), round == 2);
+        }
     }
 
     #[test]

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::{Arc, Weak};
 
-use paxos_core::{NodeId, Slot};
+use paxos_core::{FrameworkVersion, NodeId, Slot};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
@@ -120,7 +120,9 @@ impl LocalNode {
             deliver(responses);
         });
         let connection = endpoint.clients.next_connection();
-        let caller = Caller { identity: self.identity.clone(), connection, peer: false, replies };
+        let identity = self.identity.clone();
+        let framework = FrameworkVersion::LATEST;
+        let caller = Caller { identity, connection, peer: false, framework, replies };
         let on_stop: Arc<StopCallback> = Arc::new(move || close(STOPPED.to_owned()));
         endpoint.on_stop(&on_stop);
         let endpoint = Arc::downgrade(&endpoint);

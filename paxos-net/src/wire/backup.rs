@@ -96,6 +96,8 @@ pub struct BackupCondition {
     pub silence: Duration,
     /// By how much its clock has differed from that of the node.
     pub clock_difference: Duration,
+    /// Whether its program is too old for the latest version of the framework.
+    pub is_outdated: bool,
 }
 
 impl BackupCondition {

@@ -155,6 +155,8 @@ pub enum Symptom {
     Forming,
     /// The node accepts a program that changes the results of earlier commands.
     DifferencesAllowed,
+    /// A continuous backup runs an earlier release, so the cluster does not switch.
+    BackupOutdated,
 
     // Only `doctor` finds the following symptoms. No node sends them.
     /// The list of peers leads to more than one cluster.
@@ -261,7 +263,9 @@ impl Symptom {
         use Symptom::*;
         match self {
             DiskSlow | SnapshotDamaged | Certificate | WrongDate | BackupGone | BackupLags
-            | BackupFails | BackupClock | CommandDropped | DifferencesAllowed => Severity::Warning,
+            | BackupFails | BackupClock | CommandDropped | DifferencesAllowed | BackupOutdated => {
+                Severity::Warning
+            }
             SeveralClusters | Moved | AddressOutdated | CertificateUnusable | OtherService
             | OldProgram | WrongClock | DataLost | FilesUnusable | FrequentElections
             | TightTimers | ShortLease | PacketLoss | FarLeader | SettingsDiffer => {

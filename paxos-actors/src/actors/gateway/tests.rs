@@ -76,7 +76,13 @@ fn led_by(node: Option<NodeId>) -> Effect {
 
 fn caller() -> Caller {
     let replies = Replies::to(|_| {});
-    Caller { identity: "client/ada".into(), connection: 1, peer: false, replies }
+    Caller {
+        identity: "client/ada".into(),
+        connection: 1,
+        peer: false,
+        framework: paxos_core::FrameworkVersion::LATEST,
+        replies,
+    }
 }
 
 fn run(id: u64, timeout_ms: u64) -> ClientRequest {
@@ -407,7 +413,13 @@ fn replies_reach_the_caller_that_asked() {
     let keep = seen.clone();
     let replies = Replies::to(move |responses| keep.lock().extend(responses));
     let mut table = table(GatewayOptions { requests_max: 0, ..GatewayOptions::default() });
-    let caller = Caller { identity: "client/ada".into(), connection: 1, peer: false, replies };
+    let caller = Caller {
+        identity: "client/ada".into(),
+        connection: 1,
+        peer: false,
+        framework: paxos_core::FrameworkVersion::LATEST,
+        replies,
+    };
     table.requests(Time(0), caller, vec![run(3, 10)]);
     for action in table.actions() {
         let GatewayAction::Reply(Source::Client(caller), response) = action else { panic!() };

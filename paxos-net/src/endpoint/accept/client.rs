@@ -50,7 +50,7 @@ pub(crate) async fn serve(
     let client = Arc::new(ClientConnection::new(codec, outbox));
     let hello_result = timeout_at(deadline, exchange_hello(&shared, &connection, &client)).await;
     drop(half_open);
-    let (send, mut reader) = match hello_result.unwrap_or(Err(Close::NO_HELLO)) {
+    let (send, mut reader, framework) = match hello_result.unwrap_or(Err(Close::NO_HELLO)) {
         Ok(streams) => streams,
         // A client dials several nodes, and may be done before all of them have answered.
         Err(_) if has_left(&connection) => {
@@ -72,6 +72,7 @@ pub(crate) async fn serve(
         identity: identity.into(),
         connection: shared.clients.next_connection(),
         peer: matches!(role, IdentityRole::Peer(_)),
+        framework,
         replies: client.replies(shared.counts.clone()),
     };
     let replies = caller.replies.clone();
@@ -90,7 +91,7 @@ async fn exchange_hello(
     shared: &Shared,
     connection: &Connection,
     client: &ClientConnection,
-) -> Result<(SendStream, FrameReader), Close> {
+) -> Result<(SendStream, FrameReader, FrameworkVersion), Close> {
     let (send, receive) = connection.accept_bi().await.map_err(|_| Close::NO_HELLO)?;
     let mut reader = FrameReader::new(receive, CLIENT_FRAME_MAX);
     let frame = reader.next().await.map_err(|_| Close::NO_HELLO)?;
@@ -101,7 +102,7 @@ async fn exchange_hello(
     };
     let welcome = shared.welcome(version.protocol());
     client.send_welcome(welcome).map_err(|_| Close::NO_HELLO)?;
-    Ok((send, reader))
+    Ok((send, reader, version))
 }
 
 /// Reads requests and writes responses until the connection must be closed. Returns the reason.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use paxos_core::internal::{RESULT_MAX, RunAncestry};
-use paxos_core::{Message, NodeId};
+use paxos_core::{FrameworkVersion, Message, NodeId};
 use tokio::sync::oneshot;
 
 use crate::wire::protocol::{ClientRequest, ClientResponse, Hello, PeerRefusal, Relay};
@@ -79,6 +79,8 @@ pub struct Caller {
     pub connection: u64,
     /// Whether the sender is a node rather than a client.
     pub peer: bool,
+    /// The highest version that both the sender and the node support.
+    pub framework: FrameworkVersion,
     /// Sends responses to the sender.
     pub replies: Replies,
 }

@@ -44,6 +44,11 @@ fn problems(conditions: &[BackupCondition]) -> Vec<(Symptom, String)> {
     }
     let progress = condition.progress.unwrap_or_default();
     let mut problems = Vec::new();
+    if condition.is_outdated {
+        let text = "runs an earlier release, so the cluster does not switch to the new one: \
+            restart it with the new program, and the same folder";
+        problems.push((Symptom::BackupOutdated, text.to_owned()));
+    }
     if let Some(lag) = progress.lag.filter(|lag| *lag > BACKUP_LAG_MAX) {
         let text = format!("is {} s behind, or reaches no quorum: read its log", lag.as_secs());
         problems.push((Symptom::BackupLags, text));

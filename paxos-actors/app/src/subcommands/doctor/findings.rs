@@ -69,7 +69,7 @@ impl Check {
         use Symptom::*;
         match symptom {
             SeveralClusters | Moved => Check::Address,
-            BackupGone | BackupLags | BackupFails => Check::Backup,
+            BackupGone | BackupOutdated | BackupLags | BackupFails => Check::Backup,
             Certificate | CertificateUnusable => Check::Certificate,
             WrongDate | BackupClock | WrongClock => Check::Clock,
             Forked | Blocked | LongCall | Alarm | DataLost | FilesUnusable => Check::Data,
