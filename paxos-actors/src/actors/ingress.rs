@@ -13,7 +13,8 @@ use actix::Recipient;
 use parking_lot::Mutex;
 use paxos_core::internal::{
     ClusterEntry, CommandPlace, ElectionMessage, Heartbeat, Life, LostData, MembershipStatus,
-    PeerRun, RunAncestry, SettingRefusal, SnapshotMessage, Synced, UpkeepInput, UpkeepMessage,
+    PeerRun, RunAncestry, ServiceTypes, SettingRefusal, SnapshotMessage, Synced, UpkeepInput,
+    UpkeepMessage,
 };
 use paxos_core::{FrameworkVersion, LocalMessage, Message, NodeId, Slot, Status, Time};
 use paxos_net::internal::{
@@ -314,6 +315,10 @@ impl Ingress {
 }
 
 impl Service for Ingress {
+    fn types(&self) -> Option<&ServiceTypes> {
+        self.router.setup.types.as_ref()
+    }
+
     fn ancestry(&self) -> Option<&RunAncestry> {
         Some(&self.ancestry)
     }

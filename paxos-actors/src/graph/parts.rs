@@ -80,6 +80,7 @@ pub(super) fn setup(config: &GraphConfig, started: Time) -> RunSetup {
         address: config.address.clone(),
         network: network_details(config),
         allows_differences: config.settings.allow_differences,
+        types: Some((config.service.types)()),
         held_version: config.settings.hold_upgrade.then_some(config.service.version),
         started,
     }

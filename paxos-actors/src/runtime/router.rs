@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use actix::Recipient;
 use futures_util::FutureExt;
-use paxos_core::internal::{MembershipStatus, UpkeepInput};
+use paxos_core::internal::{MembershipStatus, ServiceTypes, UpkeepInput};
 use paxos_core::{
     Configurations, Envelope, Input, LearnerMessage, LocalMessage, Membership, Message, NodeId,
     RoleKind, Slot, Time, receivers,
@@ -82,6 +82,8 @@ pub(crate) struct RunSetup {
     pub(crate) network: NetworkDetails,
     /// See [`NodeSettings::allow_differences`](crate::config::NodeSettings::allow_differences).
     pub(crate) allows_differences: bool,
+    /// The types of the service, for clients.
+    pub(crate) types: Option<ServiceTypes>,
     /// The version of the service that the node would offer without `hold_upgrade`.
     pub(crate) held_version: Option<u32>,
     pub(crate) started: Time,

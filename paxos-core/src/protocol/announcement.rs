@@ -1,5 +1,6 @@
 //! What a leader writes to the log before its first command.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -62,13 +63,33 @@ impl ServiceTypes {
             || self.conflict_in_first(TYPE_NAMES.len(), new, FieldCounts::Fixed).is_none()
     }
 
+    /// The change by which a node with these types and a client would misread each other's compact
+    /// commands or replies.
+    pub fn conflict_with_commands_of(&self, client: &Self) -> Option<String> {
+        self.change_in(0..2, client, FieldCounts::MayChange)
+    }
+
+    /// The change by which they would misread each other's compact queries or answers.
+    pub fn conflict_with_queries_of(&self, client: &Self) -> Option<String> {
+        self.change_in(2..4, client, FieldCounts::MayChange)
+    }
+
     fn conflict_in_first(&self, types: usize, new: &Self, counts: FieldCounts) -> Option<String> {
-        let mut pairs = self.layouts.iter().zip(&new.layouts).zip(TYPE_NAMES).take(types);
-        let change = pairs.find_map(|((old, new), name)| old.conflict(new, name, counts))?;
+        let change = self.change_in(0..types, new, counts)?;
         Some(format!(
             "{change}. The cluster has compact data, which stores positions and no names. Undo \
              that change, and add variants only at the end"
         ))
+    }
+
+    /// `types` selects among the [`TYPE_NAMES`].
+    fn change_in(
+        &self,
+        mut types: Range<usize>,
+        new: &Self,
+        counts: FieldCounts,
+    ) -> Option<String> {
+        types.find_map(|at| self.layouts[at].conflict(&new.layouts[at], TYPE_NAMES[at], counts))
     }
 
     /// Two programs with the same result have equal hashes for equal replies and states. With the

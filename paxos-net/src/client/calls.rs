@@ -63,6 +63,8 @@ struct Attempts {
     suspended: Vec<(Arc<Wire>, SentCall)>,
     observed: Observed,
     losses: Losses,
+    /// The nodes whose types do not fit.
+    misfits: Vec<NodeId>,
 }
 
 impl Attempts {
@@ -96,6 +98,9 @@ impl Client {
         }
         let began = Some(Instant::now()).filter(|now| *now < deadline)?;
         let permit = self.inner.nodes.current_wire()?.try_reserve()?;
+        if self.type_conflict(permit.wire(), call).is_some() {
+            return None;
+        }
         let sent = self.send(permit.wire(), call, self.extended(deadline) - began).ok()?;
         Some(Attempt { sent, permit, began })
     }
@@ -220,6 +225,9 @@ impl Client {
                 Err(error) => return Step::Failed(error),
             },
         };
+        if let Some(conflict) = self.type_conflict(&wire, call) {
+            return self.on_misfit(wire.welcome().node, conflict, attempts);
+        }
         let patience = attempt_time(call, time_until(limit()), self.round_trip());
         let Some(permit) = wire.reserve(patience).await else {
             return Step::Refused(ClientError::Busy);
@@ -241,6 +249,22 @@ impl Client {
             }
             Err(error) => without_response(wire.welcome().node, call, error),
         }
+    }
+
+    fn type_conflict(&self, wire: &Wire, call: &Call) -> Option<String> {
+        wire.types.conflict(self.types?, call)
+    }
+
+    /// During an upgrade, another node may fit. Avoided nodes take turns, so the call has tried all
+    /// nodes that it can reach when it returns to one.
+    fn on_misfit(&self, node: NodeId, conflict: String, attempts: &mut Attempts) -> Step {
+        let error = ClientError::OtherTypes(conflict);
+        if attempts.misfits.contains(&node) {
+            return Step::Failed(error);
+        }
+        attempts.misfits.push(node);
+        self.inner.nodes.avoid(node);
+        Step::Refused(error)
     }
 
     async fn answers_ping(&self, wire: &Wire, deadline: Instant) -> bool {

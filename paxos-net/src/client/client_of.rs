@@ -34,7 +34,7 @@ impl Client {
                 S::NAME
             )));
         }
-        Ok(ClientOf { client: self.clone(), service: PhantomData })
+        Ok(ClientOf { client: self.with_types::<S>().into_owned(), service: PhantomData })
     }
 }
 

@@ -270,7 +270,8 @@ async fn ask_entry(asker: Asker, entry: String, deadline: Instant) -> EntryAnswe
 
 /// The certificate proves the ids.
 async fn read_member(connection: &Connection, address: String) -> Result<FoundMember, DialError> {
-    let (_, _, welcome) = handshake(connection, Codec::Binary, &address, None).await?;
+    let (_, _, greeting) = handshake(connection, Codec::Binary, &address, None).await?;
+    let welcome = greeting.welcome;
     if tls::identity_of(connection) != Some(Identity::peer(welcome.cluster, welcome.node)) {
         return Err(DialError::Certificate("it has the certificate of another node".to_owned()));
     }

@@ -92,6 +92,13 @@ pub enum ClientError {
         /// The service that the client expects.
         wanted: String,
     },
+    /// The types of the client differ from those of the nodes in this way, so they would misread
+    /// each other. The call was not sent.
+    #[error(
+        "the types of this client do not fit the cluster: {0}. The compact encoding stores \
+         positions and no names, so build the client from the same source as the nodes"
+    )]
+    OtherTypes(String),
     /// The configuration of the client is invalid.
     #[error("{0}")]
     Configuration(String),
@@ -187,7 +194,9 @@ impl ClientError {
             | ClientError::KeyedOutcomeUnknown(_)
             | ClientError::ChangeOutcomeUnknown(_)
             | ClientError::Unreachable { .. } => 69,
-            ClientError::Configuration(_) | ClientError::OtherService { .. } => 78,
+            ClientError::Configuration(_)
+            | ClientError::OtherService { .. }
+            | ClientError::OtherTypes(_) => 78,
             ClientError::Undecodable(_)
             | ClientError::ReplyLost(_)
             | ClientError::ServiceFault(_)
@@ -238,6 +247,7 @@ impl ClientError {
             self,
             ClientError::Certificate(_)
                 | ClientError::OtherService { .. }
+                | ClientError::OtherTypes(_)
                 | ClientError::Configuration(_)
                 | ClientError::Undecodable(_)
                 | ClientError::TooLarge { .. }

@@ -10,6 +10,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::Client;
 use super::error::NoResponse;
+use super::wire::Greeting;
 use crate::endpoint::Endpoint;
 use crate::endpoint::state::counts::EndpointReport;
 use crate::endpoint::state::service::{Caller, Replies};
@@ -110,10 +111,11 @@ impl LocalNode {
         deadline: Instant,
         deliver: impl Fn(Vec<ClientResponse>) + Send + Sync + 'static,
         close: impl Fn(String) + Send + Sync + 'static,
-    ) -> Result<(LocalConnection, ClientWelcome), DialError> {
+    ) -> Result<(LocalConnection, Greeting), DialError> {
         timeout_at(deadline, self.endpoint.subscribe().wait_for(Option::is_some)).await.ok();
         let endpoint = self.endpoint().ok_or_else(|| DialError::Failed(STOPPED.to_owned()))?;
         let welcome = ClientWelcome { requests: REQUESTS_MAX, ..endpoint.welcome(VERSION) };
+        let greeting = Greeting { welcome, types: endpoint.service.types().cloned() };
         let counts = endpoint.counts.clone();
         let replies = Replies::to(move |responses| {
             counts.add_busy(&responses);
@@ -126,7 +128,7 @@ impl LocalNode {
         let on_stop: Arc<StopCallback> = Arc::new(move || close(STOPPED.to_owned()));
         endpoint.on_stop(&on_stop);
         let endpoint = Arc::downgrade(&endpoint);
-        Ok((LocalConnection { endpoint, caller, _on_stop: on_stop }, welcome))
+        Ok((LocalConnection { endpoint, caller, _on_stop: on_stop }, greeting))
     }
 }
 

@@ -29,6 +29,7 @@ mod sessions;
 pub(crate) mod setting;
 #[cfg(test)]
 mod tests;
+mod type_check;
 pub(crate) mod typed;
 pub(crate) mod watcher;
 mod window;
@@ -68,6 +69,7 @@ use self::nodes::Nodes;
 pub use self::read::{Read, ReadSource};
 use self::retries::FailedCall;
 use self::sessions::{Session, SessionPermit, SessionPool};
+use self::type_check::ClientTypes;
 use self::window::Windows;
 use self::wire::{Dialer, Wire};
 
@@ -161,6 +163,8 @@ pub struct Client {
     call_limit: Option<Arc<Semaphore>>,
     /// See [`SharedBasis::observe`].
     basis: Option<SharedBasis>,
+    /// `None` if the caller encodes its commands and queries itself.
+    types: Option<ClientTypes>,
 }
 
 struct Inner {
@@ -289,6 +293,7 @@ impl Client {
             timeout_round_trips: 0,
             call_limit: None,
             basis: None,
+            types: None,
         })
     }
 

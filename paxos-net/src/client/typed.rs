@@ -1,5 +1,7 @@
 //! Calls with the types of a state machine.
 
+use std::borrow::Cow;
+
 use bytes::Bytes;
 use paxos_core::internal::{decode_result, encode_request, marks};
 use paxos_core::{
@@ -7,6 +9,7 @@ use paxos_core::{
 };
 use serde::Serialize;
 
+use super::type_check::ClientTypes;
 use super::{Client, ClientError, Read, error_of_keyed_call, error_of_repeat};
 
 impl Client {
@@ -32,7 +35,8 @@ impl Client {
         command: &S::Command,
     ) -> Result<S::Reply, ClientError> {
         self.check_service::<S>()?;
-        decode_reply::<S>(&send::<S, _, _, _>(command, |bytes| self.execute(bytes)).await?)
+        let client = self.with_types::<S>();
+        decode_reply::<S>(&send::<S, _, _, _>(command, |bytes| client.execute(bytes)).await?)
     }
 
     /// [`Client::execute_once`] with the types of a state machine.
@@ -70,8 +74,9 @@ impl Client {
         level: ReadLevel,
     ) -> Result<Read<S::Answer>, ClientError> {
         self.check_service::<S>()?;
+        let client = self.with_types::<S>();
         let Read { answer, source } =
-            send::<S, _, _, _>(query, |bytes| self.query(bytes, level)).await?;
+            send::<S, _, _, _>(query, |bytes| client.query(bytes, level)).await?;
         let answer =
             decode_result::<S, _>(&answer).map_err(|error| undecodable("the answer", &error))?;
         Ok(Read { answer, source })
@@ -84,8 +89,9 @@ impl Client {
         sequence: u64,
         command: &S::Command,
     ) -> Result<S::Reply, ClientError> {
+        let client = &self.with_types::<S>();
         let run = |bytes: Bytes| async move {
-            self.run(session, sequence, &bytes, self.deadline()).await
+            client.run(session, sequence, &bytes, self.deadline()).await
         };
         let mut done = send::<S, _, _, _>(command, run).await;
         // The first attempt may have run in the compact encoding, before the cluster switched.
@@ -93,9 +99,21 @@ impl Client {
             && !S::ENCODING.is_compact()
             && let Ok(bytes) = encode_request::<S, _>(command, Encoding::Compact)
         {
-            done = run(bytes.into()).await;
+            match run(bytes.into()).await {
+                Err(ClientError::OtherTypes(_)) => {}
+                again => done = again,
+            }
         }
         decode_reply::<S>(&done.map_err(|error| error_of_repeat(error, session, sequence))?)
+    }
+
+    /// A client that sends compact bytes only to nodes whose types fit those of `S`.
+    pub(super) fn with_types<S: StateMachine>(&self) -> Cow<'_, Client> {
+        if self.types.is_some_and(ClientTypes::are_of::<S>) {
+            Cow::Borrowed(self)
+        } else {
+            Cow::Owned(Client { types: Some(ClientTypes::of::<S>()), ..self.clone() })
+        }
     }
 }
 
@@ -109,6 +127,7 @@ pub async fn execute_keyed<S: StateMachine>(
     command: &S::Command,
 ) -> Result<(S::Reply, bool), ClientError> {
     client.check_service::<S>()?;
+    let client = client.with_types::<S>();
     let reply = send::<S, _, _, _>(command, |bytes| client.run_once(key.clone(), bytes)).await?;
     let replayed = marks::replayed_in(&reply);
     Ok((decode_reply::<S>(replayed.as_ref().unwrap_or(&reply))?, replayed.is_some()))

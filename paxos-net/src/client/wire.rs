@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use paxos_core::internal::{ClusterId, LinkMeasurement, Outcome};
+use paxos_core::internal::{ClusterId, LinkMeasurement, Outcome, ServiceTypes};
 use paxos_core::{FrameworkVersion, NodeId, SessionId};
 use quinn::{Connection, SendStream};
 use serde::Serialize;
@@ -17,6 +17,7 @@ use super::call_table::{CallTable, DeadlineWatch, Expected, LatestAddresses, Sen
 use super::delays::{Delays, SharedDuration};
 use super::error::NoResponse;
 use super::local::{LocalConnection, LocalNode};
+use super::type_check::NodeTypes;
 use crate::transport::congestion;
 use crate::transport::dial::{self, DialError};
 use crate::transport::network::Network;
@@ -59,12 +60,20 @@ pub(crate) struct Wire {
     calls: Arc<CallTable>,
     transport: Transport,
     welcome: ClientWelcome,
+    pub(super) types: NodeTypes,
     /// One permit for each request that the node accepts at the same time.
     requests: Semaphore,
     dialed: Instant,
     opened: Instant,
     /// The request for a session that was sent with the hello, until a call claims it.
     early_open: Mutex<Option<SentCall>>,
+}
+
+/// What a node sends before its first response.
+pub(super) struct Greeting {
+    pub(super) welcome: ClientWelcome,
+    /// A node of release 0.5.0 sends none.
+    pub(super) types: Option<ServiceTypes>,
 }
 
 /// How the node is reached.
@@ -144,8 +153,8 @@ impl Dialer {
                 }
             };
             let close = move |reason| closed.close(reason);
-            let (connection, welcome) = local.connect(deadline, deliver, close).await?;
-            return Ok(Wire::new(calls, Transport::Local(connection), welcome, dialed, None));
+            let (connection, greeting) = local.connect(deadline, deliver, close).await?;
+            return Ok(Wire::new(calls, Transport::Local(connection), greeting, dialed, None));
         }
         let config = self.config.lock().clone();
         let sockets = &self.network.sockets;
@@ -157,11 +166,11 @@ impl Dialer {
         self.delays.record_link(node, congestion::measure(&connection).timeout());
         let deadline = dial::hello_deadline(&connection, deadline);
         let handshake = handshake(&connection, self.codec, &address, early_open);
-        let (send, reader, welcome) =
+        let (send, reader, greeting) =
             timeout_at(deadline, handshake).await.map_err(|_| silent())??;
-        if !self.service.is_empty() && welcome.service != self.service {
+        if !self.service.is_empty() && greeting.welcome.service != self.service {
             return Err(DialError::OtherService {
-                runs: welcome.service,
+                runs: greeting.welcome.service,
                 wanted: self.service.clone(),
             });
         }
@@ -179,7 +188,7 @@ impl Dialer {
         quic.measure();
         let early_open = early_open.and_then(|_| calls.register(EARLY_OPEN_ID, true, false).ok());
         tokio::spawn(quic.clone().run(send, reader));
-        Ok(Wire::new(calls, Transport::Quic(quic), welcome, dialed, early_open))
+        Ok(Wire::new(calls, Transport::Quic(quic), greeting, dialed, early_open))
     }
 
     /// A number that spreads the actions of many clients.
@@ -193,7 +202,7 @@ pub(super) async fn handshake(
     codec: Codec,
     address: &str,
     early_open: Option<Duration>,
-) -> Result<(SendStream, FrameReader, ClientWelcome), DialError> {
+) -> Result<(SendStream, FrameReader, Greeting), DialError> {
     let lost = |error| DialError::from_connection(&error, address);
     let (mut send, receive) = connection.open_bi().await.map_err(lost)?;
     let mut reader = FrameReader::new(receive, RESULT_FRAME_MAX);
@@ -209,8 +218,22 @@ pub(super) async fn handshake(
     if send.write_all(&bytes).await.is_err() {
         return Err(DialError::from_stream(connection, Ended::Lost, address).await);
     }
+    let welcome = decode_welcome(codec, &next_frame(&mut reader, connection, address).await?)?;
+    let mut types = None;
+    if welcome.version >= FrameworkVersion::V5.protocol() {
+        let frame = next_frame(&mut reader, connection, address).await?;
+        types = codec.decode(&frame).map_err(|error| DialError::Failed(error.to_string()))?;
+    }
+    Ok((send, reader, Greeting { welcome, types }))
+}
+
+async fn next_frame(
+    reader: &mut FrameReader,
+    connection: &Connection,
+    address: &str,
+) -> Result<Bytes, DialError> {
     match reader.next().await {
-        Ok(frame) => Ok((send, reader, decode_welcome(codec, &frame)?)),
+        Ok(frame) => Ok(frame),
         Err(ended) => Err(DialError::from_stream(connection, ended, address).await),
     }
 }
@@ -229,13 +252,23 @@ impl Wire {
     fn new(
         calls: Arc<CallTable>,
         transport: Transport,
-        welcome: ClientWelcome,
+        Greeting { welcome, types }: Greeting,
         dialed: Instant,
         early_open: Option<SentCall>,
     ) -> Self {
         let requests = Semaphore::new(welcome.requests.clamp(1, 1 << 20) as usize);
         let early_open = Mutex::new(early_open);
-        Wire { calls, transport, welcome, requests, dialed, opened: Instant::now(), early_open }
+        let types = NodeTypes::new(types);
+        Wire {
+            calls,
+            transport,
+            welcome,
+            types,
+            requests,
+            dialed,
+            opened: Instant::now(),
+            early_open,
+        }
     }
 
     /// The first message of the node.

@@ -102,6 +102,7 @@ impl RawClient {
         let mut decoder = FrameDecoder::new(CLIENT_FRAME_MAX);
         let frame = read(&mut receive, &mut decoder).await;
         let welcome = Codec::Binary.decode(&frame).expect("nodes send valid frames");
+        let _types = read(&mut receive, &mut decoder).await;
         RawClient { send, receive, decoder, welcome, raw }
     }
 

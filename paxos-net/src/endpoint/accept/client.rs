@@ -21,7 +21,7 @@ use crate::transport::congestion;
 use crate::wire::call_frames::ReceivedCall;
 use crate::wire::close::Close;
 use crate::wire::codec::Codec;
-use crate::wire::frame::{CLIENT_FRAME_MAX, Ended, FrameReader, Outbox};
+use crate::wire::frame::{CLIENT_FRAME_MAX, Ended, FrameReader, Outbox, RESULT_FRAME_MAX};
 use crate::wire::protocol::client::EARLY_OPEN_ID;
 use crate::wire::protocol::{Call, ClientHello, ClientRequest, ClientResponse, Refused, Response};
 
@@ -102,6 +102,10 @@ async fn exchange_hello(
     };
     let welcome = shared.welcome(version.protocol());
     client.send_welcome(welcome).map_err(|_| Close::NO_HELLO)?;
+    if version >= FrameworkVersion::V5 {
+        let types = [shared.service.types()];
+        client.outbox.push(client.codec, &types, RESULT_FRAME_MAX).map_err(|_| Close::NO_HELLO)?;
+    }
     Ok((send, reader, version))
 }
 

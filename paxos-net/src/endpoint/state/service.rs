@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use paxos_core::internal::{RESULT_MAX, RunAncestry};
+use paxos_core::internal::{RESULT_MAX, RunAncestry, ServiceTypes};
 use paxos_core::{FrameworkVersion, Message, NodeId};
 use tokio::sync::oneshot;
 
@@ -52,6 +52,11 @@ pub trait Service: Send + Sync + 'static {
     /// Default: does nothing.
     fn task_failed(&self, task: &'static str) {
         let _ = task;
+    }
+
+    /// The types of its service, which each client gets after the welcome. Default: none.
+    fn types(&self) -> Option<&ServiceTypes> {
+        None
     }
 
     /// The runs of this node, which it sends with its hello. Default: none.
