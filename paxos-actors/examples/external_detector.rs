@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use paxos_actors::config::ClusterFile;
 use paxos_actors::node::bootstrap::{InitOptions, init};
-use paxos_actors::{Context, Node, NodeConfig, NodeId, StateMachine};
+use paxos_actors::{Context, Encoding, Node, NodeConfig, NodeId, StateMachine};
 use paxos_core::ElectionPolicy;
 use paxos_net::{ClientOf, Credentials};
 use serde::{Deserialize, Serialize};
@@ -15,6 +15,7 @@ struct Count(u64);
 
 impl StateMachine for Count {
     const NAME: &'static str = "count";
+    const ENCODING: Encoding = Encoding::Compact;
     type Command = u64;
     type Reply = u64;
     type Query = ();

@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use paxos_actors::driver::NodeStep;
 use paxos_actors::election::Detector;
 use paxos_actors::node::bootstrap::{InitOptions, init};
-use paxos_actors::{Context, Node, NodeHandle, NodeId, StateMachine, Time};
+use paxos_actors::{Context, Encoding, Node, NodeHandle, NodeId, StateMachine, Time};
 use serde::{Deserialize, Serialize};
 
 /// The limit for a peer with perfectly regular heartbeats.
@@ -70,6 +70,8 @@ impl Detector for LongestSilence {
 pub struct Nothing;
 
 impl StateMachine for Nothing {
+    const NAME: &'static str = "service";
+    const ENCODING: Encoding = Encoding::Compact;
     type Command = ();
     type Reply = ();
     type Query = ();

@@ -18,7 +18,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use paxos_actors::client::TopicFilter;
 use paxos_actors::service::migrated::StoredPart;
-use paxos_actors::{Access, AccessContext, Context, NodeId, StateMachine, Time};
+use paxos_actors::{Access, AccessContext, Context, Encoding, NodeId, StateMachine, Time};
 use serde::{Deserialize, Serialize, Serializer};
 use thiserror::Error;
 
@@ -248,6 +248,7 @@ fn private_topic_prefix(room: &str) -> String {
 
 impl StateMachine for ChatService {
     const NAME: &'static str = "chat";
+    const ENCODING: Encoding = Encoding::Compact;
     const VERSION: u32 = 4;
     const STREAMS_SNAPSHOTS: bool = true;
     type Command = ChatCommand;

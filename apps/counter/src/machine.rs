@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 
 use paxos_actors::service::migrated::StoredPart;
-use paxos_actors::{Context, StateMachine};
+use paxos_actors::{Context, Encoding, StateMachine};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
@@ -143,6 +143,7 @@ pub fn check_name(name: &str) -> Result<(), CounterNameError> {
 
 impl StateMachine for CounterService {
     const NAME: &'static str = "counter";
+    const ENCODING: Encoding = Encoding::Compact;
     const VERSION: u32 = 2;
     const STREAMS_SNAPSHOTS: bool = true;
     type Command = CounterCommand;

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use paxos_actors::database::{DatabaseReader, SyncCallback};
 use paxos_actors::service::Slot;
-use paxos_actors::{Context, DiskStateMachine};
+use paxos_actors::{Context, DiskStateMachine, Encoding};
 use paxos_kv::{KvConfig, KvStore, KvView};
 
 use crate::entries::Entries;
@@ -57,6 +57,7 @@ impl EitherStore {
 
 impl DiskStateMachine for EitherStore {
     const NAME: &'static str = Store::NAME;
+    const ENCODING: Encoding = Encoding::Compact;
     const VERSION: u32 = Store::VERSION;
     const SPARE_COPIES: u64 = ReadyStore::SPARE_COPIES;
     type Config = KvConfig;

@@ -6,7 +6,7 @@ use std::ops::Bound;
 use std::path::Path;
 
 use paxos_actors::database::DatabaseDamage;
-use paxos_actors::{Context, DiskStateMachine};
+use paxos_actors::{Context, DiskStateMachine, Encoding};
 use redb::{ReadTransaction, ReadableDatabase, ReadableTable, Table, TableDefinition};
 
 use crate::messages::{ENTRY_MAX, StoreCommand, StoreQuery, StoreReply, VERSION};
@@ -59,6 +59,7 @@ impl Store {
 
 impl DiskStateMachine for Store {
     const NAME: &'static str = "disk_kv";
+    const ENCODING: Encoding = Encoding::Compact;
     const VERSION: u32 = VERSION;
     type Config = StoreConfig;
     type View = ReadTransaction;

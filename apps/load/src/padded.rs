@@ -11,7 +11,7 @@ use std::sync::LazyLock;
 use std::{env, io};
 
 use bytes::Bytes;
-use paxos_core::{Access, AccessContext, Context, StateMachine, Time};
+use paxos_core::{Access, AccessContext, Context, Encoding, StateMachine, Time};
 use paxos_net::Variables;
 use serde::{Deserialize, Serialize};
 
@@ -25,6 +25,7 @@ pub struct Padded<S>(S);
 
 impl<S: StateMachine> StateMachine for Padded<S> {
     const NAME: &'static str = S::NAME;
+    const ENCODING: Encoding = S::ENCODING;
     const VERSION: u32 = S::VERSION;
     const STREAMS_SNAPSHOTS: bool = S::STREAMS_SNAPSHOTS;
     type Command = (S::Command, Bytes);

@@ -23,7 +23,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use paxos_actors::service::migrated::StoredPart;
-use paxos_actors::{Context, StateMachine, Time};
+use paxos_actors::{Context, Encoding, StateMachine, Time};
 use serde::{Deserialize, Serialize};
 
 use crate::legacy;
@@ -62,6 +62,7 @@ pub struct LockServiceV2 {
 
 impl StateMachine for LockServiceV2 {
     const NAME: &'static str = "lock";
+    const ENCODING: Encoding = Encoding::Compact;
     const VERSION: u32 = 5;
     const STREAMS_SNAPSHOTS: bool = true;
     type Command = LockCommand;

@@ -6,6 +6,8 @@
 //! # #[derive(Default, serde::Serialize, serde::Deserialize)]
 //! # struct MyService;
 //! # impl StateMachine for MyService {
+//! #     const NAME: &'static str = "my-service";
+//! #     const ENCODING: paxos_actors::Encoding = paxos_actors::Encoding::SelfDescribing;
 //! #     type Command = ();
 //! #     type Reply = ();
 //! #     type Query = ();

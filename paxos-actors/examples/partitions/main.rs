@@ -23,7 +23,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Context as _;
 use futures_util::future::{join_all, select_all};
 use paxos_actors::node::bootstrap::{CLUSTER_FILE, ExtendedInitOptions, InitOptions, init_with};
-use paxos_actors::{ClientOf, Context, Node, NodeHandle, NodeId, StateMachine};
+use paxos_actors::{ClientOf, Context, Encoding, Node, NodeHandle, NodeId, StateMachine};
 use serde::{Deserialize, Serialize};
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -36,6 +36,7 @@ struct PartitionEntries(BTreeMap<String, String>);
 
 impl StateMachine for PartitionEntries {
     const NAME: &'static str = "partitions";
+    const ENCODING: Encoding = Encoding::Compact;
     const STREAMS_SNAPSHOTS: bool = true;
     type Command = (String, String);
     type Reply = ();

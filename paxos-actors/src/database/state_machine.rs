@@ -49,8 +49,10 @@ pub trait DiskStateMachine: Send + Sized + 'static {
     const NAME: &'static str;
     /// The version of the service, from 1.
     const VERSION: u32 = 1;
-    /// How commands, replies, queries, answers and events are encoded.
-    const ENCODING: Encoding = Encoding::Compact;
+    /// How commands, replies, queries, answers and events are encoded. Prefer
+    /// [`Encoding::SelfDescribing`]. A service that named none before release 0.6.0 has
+    /// [`Encoding::Compact`].
+    const ENCODING: Encoding;
     /// How many further copies of the database must fit on the disk, for exports and compactions.
     /// With less space, a leader refuses commands that [add data](Self::adds_data).
     const SPARE_COPIES: u64 = 0;

@@ -24,12 +24,13 @@ pub(super) const LAST_EVENT_ID: &str = "Last-Event-ID";
 /// ```
 /// use actix_web::web::Json;
 /// use paxos_actors::http::{HttpCaller, HttpError, JsonBody};
-/// # use paxos_actors::{Context, StateMachine};
+/// # use paxos_actors::{Context, Encoding, StateMachine};
 /// # use serde::{Deserialize, Serialize};
 /// # #[derive(Default, Serialize, Deserialize)]
 /// # struct Sum(u64);
 /// # impl StateMachine for Sum {
 /// #     const NAME: &'static str = "sum";
+/// #     const ENCODING: Encoding = Encoding::SelfDescribing;
 /// #     type Command = u64;
 /// #     type Reply = u64;
 /// #     type Query = ();

@@ -8,11 +8,13 @@
 //! | [`cluster()`] | mistakes of clients and leader tasks under crashes, pauses and partitions |
 //!
 //! ```
-//! # use paxos_actors::{Context, StateMachine};
+//! # use paxos_actors::{Context, Encoding, StateMachine};
 //! #[derive(Default, serde::Serialize, serde::Deserialize)]
 //! struct Highest(u64);
 //!
 //! impl StateMachine for Highest {
+//!     const NAME: &'static str = "highest";
+//!     const ENCODING: Encoding = Encoding::SelfDescribing;
 //!     type Command = u64;
 //!     type Reply = ();
 //!     type Query = ();

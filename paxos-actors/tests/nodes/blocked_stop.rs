@@ -4,7 +4,7 @@ use std::io;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Mutex, OnceLock};
 
-use paxos_actors::{Context, NodeId, StateMachine};
+use paxos_actors::{Context, Encoding, NodeId, StateMachine};
 use serde::{Deserialize, Serialize, Serializer};
 
 use crate::support::{Cluster, until};
@@ -34,6 +34,7 @@ struct Blocking {
 
 impl StateMachine for Blocking {
     const NAME: &'static str = "blocking";
+    const ENCODING: Encoding = Encoding::Compact;
     type Command = bool;
     type Reply = ();
     type Query = ();

@@ -37,6 +37,7 @@ struct Probe {
 
 impl<const VERSION: u32> DiskStateMachine for Notes<VERSION> {
     const NAME: &'static str = "notes";
+    const ENCODING: paxos_core::Encoding = paxos_core::Encoding::Compact;
     const VERSION: u32 = VERSION;
     type Config = Probe;
     type View = (Vec<String>, Probe);

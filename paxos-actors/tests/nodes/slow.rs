@@ -33,6 +33,7 @@ static CHANGED: Condvar = Condvar::new();
 
 impl StateMachine for Sum {
     const NAME: &'static str = "sum";
+    const ENCODING: paxos_core::Encoding = paxos_core::Encoding::Compact;
     type Command = u64;
     type Reply = u64;
     type Query = Query;

@@ -8,7 +8,7 @@ use std::time::Duration;
 use paxos_actors::client::{ClientError, TopicFilter};
 use paxos_actors::node::{Failure, HealthFinding, Severity, Symptom};
 use paxos_actors::service::Position;
-use paxos_actors::{Context, NodeOf, StateMachine, Time};
+use paxos_actors::{Context, Encoding, NodeOf, StateMachine, Time};
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc::unbounded_channel;
 use tokio::time::timeout;
@@ -42,6 +42,7 @@ enum Command {
 
 impl<const VERSION: u32, const IS_CORRECTED: bool> StateMachine for Faulty<VERSION, IS_CORRECTED> {
     const NAME: &'static str = "faulty";
+    const ENCODING: Encoding = Encoding::Compact;
     const VERSION: u32 = VERSION;
     type Command = Command;
     type Reply = u64;

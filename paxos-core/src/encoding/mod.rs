@@ -125,8 +125,8 @@ impl EncodingError {
     /// `form` is a form of serde that needs the names in the data.
     fn needs_names(form: impl Display) -> Self {
         Self::new(format_args!(
-            "the compact encoding does not support {form}. Add `const ENCODING: Encoding = \
-             Encoding::SelfDescribing;` to the service, and raise its `VERSION` if a cluster exists"
+            "the compact encoding does not support {form}. Give the service `ENCODING = \
+             Encoding::SelfDescribing`, and raise its `VERSION` if a cluster exists"
         ))
     }
 }

@@ -72,6 +72,7 @@ mod tests {
 
     impl StateMachine for SeenVersions {
         const NAME: &'static str = "seen";
+        const ENCODING: crate::Encoding = crate::Encoding::Compact;
         type Command = ();
         type Reply = ();
         type Query = ();

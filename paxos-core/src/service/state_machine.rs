@@ -29,13 +29,13 @@ use crate::service::default_methods;
 ///
 /// # Items by purpose
 ///
-/// A service needs only the first group. Every other item has a default.
+/// A service needs only the first two groups. Every other item has a default.
 ///
 /// - **Required:** [`apply`](Self::apply) runs a [`Command`](Self::Command) and returns a
 ///   [`Reply`](Self::Reply). [`query`](Self::query) returns the [`Answer`](Self::Answer) to a
 ///   [`Query`](Self::Query).
-/// - **Name and encoding:** choose [`NAME`](Self::NAME) and [`ENCODING`](Self::ENCODING) before a
-///   cluster stores real data.
+/// - **Name and encoding:** [`NAME`](Self::NAME) keeps other services out of the cluster.
+///   [`ENCODING`](Self::ENCODING) selects how its values become bytes.
 /// - **Callers and access:** [`allows`](Self::allows) decides what a caller may do.
 ///   [`query_for`](Self::query_for) answers by the caller, and [`query_at`](Self::query_at) by the
 ///   time.
@@ -88,7 +88,7 @@ use crate::service::default_methods;
 /// # Example
 ///
 /// ```
-/// use paxos_core::{Context, StateMachine, Time};
+/// use paxos_core::{Context, Encoding, StateMachine, Time};
 /// use serde::{Deserialize, Serialize};
 ///
 /// /// Counts votes. Publishes the result and starts again a minute after the first vote.
@@ -100,6 +100,7 @@ use crate::service::default_methods;
 ///
 /// impl StateMachine for Tally {
 ///     const NAME: &'static str = "tally";
+///     const ENCODING: Encoding = Encoding::SelfDescribing;
 ///     type Command = u64;
 ///     type Reply = u64;
 ///     type Query = ();
@@ -163,13 +164,15 @@ pub trait StateMachine: Default + Serialize + DeserializeOwned + Send + 'static 
     // Name and encoding
 
     /// The name of the service, for example `counter`. A cluster runs one service, and refuses the
-    /// nodes and clients of any other. Default: `service`, which does not distinguish two services.
-    const NAME: &'static str = "service";
+    /// nodes and clients of any other. The name is part of its data, so it never changes. A
+    /// service that had no name before release 0.6.0 is called `service`.
+    const NAME: &'static str;
 
     /// How the state, commands, replies, queries, answers and events are encoded. Prefer
-    /// [`Encoding::SelfDescribing`], which supports every form of serde. An existing cluster
-    /// switches to it with a higher [`VERSION`](Self::VERSION). Default: [`Encoding::Compact`].
-    const ENCODING: Encoding = Encoding::Compact;
+    /// [`Encoding::SelfDescribing`], which supports every form of serde. A service that named none
+    /// before release 0.6.0 has [`Encoding::Compact`], and switches with a higher
+    /// [`VERSION`](Self::VERSION).
+    const ENCODING: Encoding;
 
     // Callers and access
 

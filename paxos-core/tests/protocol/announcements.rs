@@ -26,6 +26,7 @@ type Original = Register<u64, u64>;
 
 impl<State: Number, Command: Number> StateMachine for Register<State, Command> {
     const NAME: &'static str = "register";
+    const ENCODING: Encoding = Encoding::Compact;
     type Command = Command;
     type Reply = ();
     type Query = ();

@@ -5,7 +5,7 @@
 use std::collections::HashMap;
 
 use paxos_core::internal::{ContentHash, DivergenceCheck, Replica};
-use paxos_core::{Configurations, Context, Membership, NodeId, StateMachine};
+use paxos_core::{Configurations, Context, Encoding, Membership, NodeId, StateMachine};
 use serde::{Deserialize, Serialize};
 
 /// Each instance encodes its entries in another order.
@@ -20,6 +20,7 @@ impl<const VALUE: u8> Default for Table<VALUE> {
 
 impl<const VALUE: u8> StateMachine for Table<VALUE> {
     const NAME: &'static str = "table";
+    const ENCODING: Encoding = Encoding::Compact;
     type Command = ();
     type Reply = ();
     type Query = ();

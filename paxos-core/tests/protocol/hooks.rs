@@ -9,8 +9,8 @@ use paxos_core::internal::{
     change_service,
 };
 use paxos_core::{
-    Ballot, Configurations, Context, FrameworkVersion, LocalMessage, Membership, NodeId, Position,
-    Rejection, SessionId, SessionLimits, Slot, StateMachine, Time, Value,
+    Ballot, Configurations, Context, Encoding, FrameworkVersion, LocalMessage, Membership, NodeId,
+    Position, Rejection, SessionId, SessionLimits, Slot, StateMachine, Time, Value,
 };
 use proptest::prelude::*;
 use serde::{Deserialize, Serialize};
@@ -38,6 +38,7 @@ enum LockCommand {
 
 impl StateMachine for Lock {
     const NAME: &'static str = "hooks";
+    const ENCODING: Encoding = Encoding::Compact;
     type Command = LockCommand;
     type Reply = Option<u64>;
     type Query = ();
@@ -214,6 +215,7 @@ struct PortionedWork(u64);
 
 impl StateMachine for PortionedWork {
     const NAME: &'static str = "portions";
+    const ENCODING: Encoding = Encoding::Compact;
     type Command = ();
     type Reply = ();
     type Query = ();

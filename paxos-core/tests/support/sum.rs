@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use paxos_core::{Context, StateMachine, Time};
+use paxos_core::{Context, Encoding, StateMachine, Time};
 use serde::{Deserialize, Serialize};
 
 /// The sum so far, and the time of the next alarm.
@@ -15,6 +15,7 @@ const ALARM: Duration = Duration::from_secs(2);
 
 impl StateMachine for Sum {
     const NAME: &'static str = "sum";
+    const ENCODING: Encoding = Encoding::Compact;
     const STREAMS_SNAPSHOTS: bool = true;
     type Command = u64;
     type Reply = u64;

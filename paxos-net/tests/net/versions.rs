@@ -63,6 +63,12 @@ impl Program {
         self.read::<ClientResponse>().await.response
     }
 
+    /// Reads what a node of this release sends to a client of this release first.
+    async fn read_greeting(&mut self) {
+        self.read::<ClientWelcome>().await;
+        self.read::<Option<paxos_core::internal::ServiceTypes>>().await;
+    }
+
     async fn write(&mut self, frame: &[u8]) {
         self.send.write_all(&raw::frame(frame)).await.unwrap();
     }
@@ -135,7 +141,7 @@ async fn a_client_gets_the_lower_version_or_learns_its_release_and_the_remedy() 
 async fn a_client_receives_a_replayed_reply_without_its_mark() {
     for codec in [Codec::Binary, Codec::Json] {
         let mut client = Program::client(codec, VERSION).await;
-        client.read::<ClientWelcome>().await;
+        client.read_greeting().await;
         let marked = Response::Done(Outcome::Replied(marks::replayed(b"reply")));
         assert_eq!(client.receives(marked).await, Response::Done(Outcome::Replied("reply".into())));
     }
@@ -162,7 +168,7 @@ async fn a_client_receives_results_up_to_the_limit() {
     ];
     for (case, (sent, expected)) in cases.into_iter().enumerate() {
         let mut client = Program::client(Codec::Binary, VERSION).await;
-        client.read::<ClientWelcome>().await;
+        client.read_greeting().await;
         assert!(client.receives(sent).await == expected, "case {case}");
     }
 }
@@ -170,7 +176,7 @@ async fn a_client_receives_results_up_to_the_limit() {
 #[tokio::test]
 async fn large_results_without_room_are_postponed_and_small_ones_overtake_the_others() {
     let mut client = Program::client(Codec::Binary, VERSION).await;
-    client.read::<ClientWelcome>().await;
+    client.read_greeting().await;
     client.stub.set_behavior(Behavior::Hold);
     let request = ClientRequest { id: 7, timeout_ms: 0, call: Call::Status };
     client.write(&Codec::Binary.encode(&request)).await;
@@ -188,7 +194,7 @@ async fn large_results_without_room_are_postponed_and_small_ones_overtake_the_ot
 #[tokio::test]
 async fn a_result_of_one_mebibyte_arrives_without_room_for_large_ones() {
     let mut client = Program::client(Codec::Binary, VERSION).await;
-    client.read::<ClientWelcome>().await;
+    client.read_greeting().await;
     client.stub.set_behavior(Behavior::Hold);
     let request = ClientRequest { id: 7, timeout_ms: 0, call: Call::Status };
     client.write(&Codec::Binary.encode(&request)).await;
@@ -227,7 +233,7 @@ async fn an_unknown_call_is_unsupported_and_the_connection_continues() {
     let json = br#"{"id":7,"timeout_ms":0,"call":{"Future":{"argument":1}}}"#;
     for (codec, unknown) in [(Codec::Binary, &[7, 0, 99, 1][..]), (Codec::Json, json)] {
         let mut client = Program::client(codec, VERSION + 1).await;
-        client.read::<ClientWelcome>().await;
+        client.read_greeting().await;
         client.write(unknown).await;
         let ClientResponse { id, response, .. } = client.read().await;
         assert_eq!((id, response), (7, Response::Refused(Refused::Unsupported)));
@@ -241,7 +247,7 @@ async fn an_unknown_call_is_unsupported_and_the_connection_continues() {
 #[tokio::test]
 async fn an_unknown_call_in_a_json_frame_is_unsupported() {
     let mut client = Program::client(Codec::Binary, VERSION + 1).await;
-    client.read::<ClientWelcome>().await;
+    client.read_greeting().await;
     let call = VersionEnvelope::new(FrameworkVersion::V2, (7u64, r#""Future""#));
     client.write(&Codec::Binary.encode(&call)).await;
     let response: VersionEnvelope<(u64, String)> = client.read().await;

@@ -11,7 +11,7 @@ use crate::Command;
 use counter::machine::PAGE_MAX;
 use counter::{Answer, CounterError, CounterService, Query};
 use disk_kv::{Store, StoreConfig, StoreQuery};
-use paxos_actors::{Context, DiskStateMachine, StateMachine, Time};
+use paxos_actors::{Context, DiskStateMachine, Encoding, StateMachine, Time};
 
 use crate::ballast::ballast_of;
 use crate::failures::fail_at;
@@ -61,6 +61,7 @@ impl DiskCounters {
 
 impl DiskStateMachine for DiskCounters {
     const NAME: &'static str = CounterService::NAME;
+    const ENCODING: Encoding = Encoding::Compact;
     type Config = DatabaseFaults;
     type View = <Store as DiskStateMachine>::View;
     type Command = Command;

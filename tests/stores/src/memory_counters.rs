@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use crate::Command;
 use counter::machine::PAGE_MAX;
 use counter::{Answer, CounterError, CounterService, Query};
-use paxos_actors::{Context, StateMachine, Time};
+use paxos_actors::{Context, Encoding, StateMachine, Time};
 use serde::{Deserialize, Serialize};
 
 use crate::ballast::ballast_of;
@@ -23,6 +23,7 @@ pub struct MemoryCounters {
 
 impl StateMachine for MemoryCounters {
     const NAME: &'static str = CounterService::NAME;
+    const ENCODING: Encoding = Encoding::Compact;
     const STREAMS_SNAPSHOTS: bool = true;
     type Command = Command;
     type Reply = Result<u64, CounterError>;

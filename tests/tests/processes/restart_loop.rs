@@ -9,7 +9,7 @@ use paxos_actors::client::{ClientConfig, ClientError};
 use paxos_actors::config::StartError;
 use paxos_actors::node::Failure;
 use paxos_actors::node::bootstrap::{CLUSTER_FILE, InitOptions};
-use paxos_actors::{ClientOf, Context, Node, NodeId, StateMachine};
+use paxos_actors::{ClientOf, Context, Encoding, Node, NodeId, StateMachine};
 use paxos_app::internal::free_addresses;
 use paxos_tests::processes::wait::TIMEOUT;
 use serde::{Deserialize, Serialize};
@@ -39,6 +39,8 @@ async fn keep_running<S: StateMachine>(file: &Path, id: NodeId) -> Box<dyn Error
 struct EvenSum(u64);
 
 impl StateMachine for EvenSum {
+    const NAME: &'static str = "service";
+    const ENCODING: Encoding = Encoding::Compact;
     type Command = u64;
     type Reply = u64;
     type Query = ();

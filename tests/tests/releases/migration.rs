@@ -15,7 +15,8 @@ use paxos_core::internal::{
 };
 use paxos_core::migrated::StoredPart;
 use paxos_core::{
-    Ballot, Configurations, Context, Membership, NodeId, SessionId, Slot, StateMachine, Time, Value,
+    Ballot, Configurations, Context, Encoding, Membership, NodeId, SessionId, Slot, StateMachine,
+    Time, Value,
 };
 use serde::{Deserialize, Serialize};
 
@@ -37,6 +38,7 @@ enum TallyCommand {
 
 impl StateMachine for Tally {
     const NAME: &'static str = "tally";
+    const ENCODING: Encoding = Encoding::Compact;
     type Command = TallyCommand;
     type Reply = Result<u64, CounterError>;
     type Query = ();

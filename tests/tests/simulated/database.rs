@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 
 use disk_kv::{Store, StoreCommand, StoreConfig, StoreQuery, StoreReply};
-use paxos_actors::{Context, DiskStateMachine, OnDisk};
+use paxos_actors::{Context, DiskStateMachine, Encoding, OnDisk};
 use paxos_test_stores::Command;
 use paxos_test_stores::disk_counters::{DiskCounters, TIMER};
 use paxos_testkit::{FindingKind, Local, Random, check, cluster};
@@ -26,6 +26,7 @@ type LiveView = Faulty<false>;
 
 impl<const EAGER: bool> DiskStateMachine for Faulty<EAGER> {
     const NAME: &'static str = "faulty";
+    const ENCODING: Encoding = Encoding::Compact;
     type Config = StoreConfig;
     type View = SharedView;
     type Command = StoreCommand;

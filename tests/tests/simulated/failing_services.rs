@@ -22,6 +22,8 @@ const CAUSE: &str = "the fuse has blown";
 pub struct Fuse;
 
 impl StateMachine for Fuse {
+    const NAME: &'static str = "service";
+    const ENCODING: paxos_core::Encoding = paxos_core::Encoding::Compact;
     type Command = bool;
     type Reply = ();
     type Query = ();
@@ -39,6 +41,7 @@ struct DiskFuse(disk_kv::Store);
 
 impl DiskStateMachine for DiskFuse {
     const NAME: &'static str = "fuse";
+    const ENCODING: paxos_core::Encoding = paxos_core::Encoding::Compact;
     type Config = disk_kv::StoreConfig;
     type View = <disk_kv::Store as DiskStateMachine>::View;
     type Command = bool;

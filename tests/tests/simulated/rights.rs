@@ -114,6 +114,8 @@ struct Audited {
 }
 
 impl StateMachine for Audited {
+    const NAME: &'static str = "service";
+    const ENCODING: Encoding = Encoding::Compact;
     const VERSION: u32 = ChatService::VERSION;
     type Command = ChatCommand;
     type Reply = ();

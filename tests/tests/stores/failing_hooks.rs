@@ -72,6 +72,7 @@ struct UnmovedDeadline(bool);
 
 impl StateMachine for UnmovedDeadline {
     const NAME: &'static str = "unmoved";
+    const ENCODING: paxos_core::Encoding = paxos_core::Encoding::Compact;
     type Command = bool;
     type Reply = ();
     type Query = ();

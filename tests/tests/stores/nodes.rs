@@ -11,7 +11,7 @@ use counter::{Answer, Query};
 use parking_lot::Mutex;
 use paxos_actors::database::{DatabaseReader, QueryLimits, SyncCallback};
 use paxos_actors::service::Slot;
-use paxos_actors::{Client, Context, DiskStateMachine, Node, NodeHandle, NodeId, OnDisk};
+use paxos_actors::{Client, Context, DiskStateMachine, Encoding, Node, NodeHandle, NodeId, OnDisk};
 use paxos_core::ReadLevel;
 use paxos_kv::{KvConfig, KvStore, KvView};
 use paxos_net::ClientError;
@@ -51,6 +51,7 @@ struct Probe {
 
 impl DiskStateMachine for Probed {
     const NAME: &'static str = Inner::NAME;
+    const ENCODING: Encoding = Encoding::Compact;
     type Config = Arc<Probe>;
     type View = KvView;
     type Command = Command;

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use paxos_checkers::sum::Sum;
 use paxos_core::internal::Replica;
-use paxos_core::{Configurations, Context, Slot, StateMachine, Value};
+use paxos_core::{Configurations, Context, Encoding, Slot, StateMachine, Value};
 use serde::{Deserialize, Serialize};
 
 /// The service of a cluster.
@@ -45,6 +45,7 @@ impl PaddedAdd {
 
 impl StateMachine for PaddedSum {
     const NAME: &'static str = Sum::NAME;
+    const ENCODING: Encoding = Encoding::Compact;
     const VERSION: u32 = Sum::VERSION;
     const STREAMS_SNAPSHOTS: bool = true;
     type Command = PaddedAdd;

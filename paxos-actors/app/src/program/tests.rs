@@ -12,6 +12,8 @@ use crate::cli::exit::Fault;
 struct Flock(u64);
 
 impl StateMachine for Flock {
+    const NAME: &'static str = "service";
+    const ENCODING: paxos_actors::Encoding = paxos_actors::Encoding::Compact;
     type Command = u64;
     type Reply = u64;
     type Query = ();

@@ -5,7 +5,7 @@ use std::time::Duration;
 use std::{env, process};
 
 use paxos_actors::service::RestoreError;
-use paxos_actors::{Context, StateMachine, Time};
+use paxos_actors::{Context, Encoding, StateMachine, Time};
 use paxos_core::FrameworkVersion;
 use paxos_testkit::{Finding, FindingKind, check};
 use serde::{Deserialize, Serialize};
@@ -148,6 +148,8 @@ enum NoteCommand {
 }
 
 impl StateMachine for Notes {
+    const NAME: &'static str = "service";
+    const ENCODING: Encoding = Encoding::Compact;
     type Command = NoteCommand;
     type Reply = Option<Value>;
     type Query = ();
@@ -190,6 +192,8 @@ struct OwnForm {
 }
 
 impl StateMachine for OwnForm {
+    const NAME: &'static str = "service";
+    const ENCODING: Encoding = Encoding::Compact;
     type Command = u64;
     type Reply = u64;
     type Query = ();
@@ -231,6 +235,8 @@ struct Chores<const STEP: u8> {
 }
 
 impl<const STEP: u8> StateMachine for Chores<STEP> {
+    const NAME: &'static str = "service";
+    const ENCODING: Encoding = Encoding::Compact;
     type Command = ();
     type Reply = ();
     type Query = ();
@@ -263,6 +269,8 @@ fn a_timer_that_changes_nothing_is_named_and_one_that_works_in_steps_passes() {
 struct LatestRules(u64);
 
 impl StateMachine for LatestRules {
+    const NAME: &'static str = "service";
+    const ENCODING: Encoding = Encoding::Compact;
     type Command = ();
     type Reply = ();
     type Query = ();

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use paxos_actors::client::ReadLevel;
-use paxos_actors::{Client, Context, StateMachine};
+use paxos_actors::{Client, Context, Encoding, StateMachine};
 use paxos_testkit::{ClusterCheck, ClusterFault, FindingKind, OutsideWorld, cluster};
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
@@ -24,6 +24,8 @@ enum Command {
 }
 
 impl StateMachine for Jobs {
+    const NAME: &'static str = "service";
+    const ENCODING: Encoding = Encoding::Compact;
     type Command = Command;
     type Reply = u64;
     type Query = ();

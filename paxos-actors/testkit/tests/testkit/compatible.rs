@@ -33,6 +33,7 @@ macro_rules! account {
 
         impl StateMachine for $name {
             const NAME: &'static str = "account";
+            const ENCODING: Encoding = Encoding::Compact;
             const VERSION: u32 = $version;
             type Command = $command;
             type Reply = Option<i64>;
@@ -114,6 +115,7 @@ fn a_missing_or_damaged_file_never_passes() {
 struct Constant<R>(#[serde(skip)] PhantomData<R>);
 
 impl<R: Serialize + DeserializeOwned + Default + Send + 'static> StateMachine for Constant<R> {
+    const NAME: &'static str = "service";
     const ENCODING: Encoding = Encoding::SelfDescribing;
     type Command = String;
     type Reply = R;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use paxos_actors::{Access, AccessContext, Context, StateMachine, Time};
+use paxos_actors::{Access, AccessContext, Context, Encoding, StateMachine, Time};
 use paxos_core::TopicFilter;
 use paxos_testkit::{DENIED, FindingKind, Local, check, cluster};
 use serde::{Deserialize, Serialize};
@@ -17,6 +17,8 @@ const STRANGER: &str = "user/eve";
 struct Callers(BTreeSet<String>);
 
 impl StateMachine for Callers {
+    const NAME: &'static str = "service";
+    const ENCODING: Encoding = Encoding::Compact;
     type Command = ();
     type Reply = ();
     type Query = ();

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use paxos_actors::{Context, StateMachine, Time};
+use paxos_actors::{Context, Encoding, StateMachine, Time};
 use paxos_testkit::Local;
 use serde::{Deserialize, Serialize};
 
@@ -45,6 +45,8 @@ fn sessions_end_and_a_key_runs_its_command_once() {
 struct Alarms(Vec<Time>);
 
 impl StateMachine for Alarms {
+    const NAME: &'static str = "service";
+    const ENCODING: Encoding = Encoding::Compact;
     type Command = ();
     type Reply = ();
     type Query = ();
@@ -78,6 +80,8 @@ fn timers_with_the_same_deadline_all_run_on_time() {
 struct Rules;
 
 impl StateMachine for Rules {
+    const NAME: &'static str = "service";
+    const ENCODING: Encoding = Encoding::Compact;
     type Command = ();
     type Reply = bool;
     type Query = ();

@@ -4,7 +4,7 @@ use std::collections::{HashMap, HashSet};
 use std::time::{Duration, SystemTime};
 
 use paxos_actors::service::SessionId;
-use paxos_actors::{Context, StateMachine, Time};
+use paxos_actors::{Context, Encoding, StateMachine, Time};
 use paxos_testkit::Random;
 use serde::{Deserialize, Serialize};
 
@@ -68,6 +68,7 @@ impl Bank {
 
 impl StateMachine for Bank {
     const NAME: &'static str = "bank";
+    const ENCODING: Encoding = Encoding::Compact;
     type Command = Command;
     type Reply = Vec<u64>;
     type Query = ();

@@ -11,7 +11,7 @@ use actix_web::middleware::{Next, from_fn};
 use actix_web::web::{Path, post, resource};
 use futures_util::FutureExt;
 use paxos_actors::http::{HttpCallerOf, HttpError, Routes};
-use paxos_actors::{Access, AccessContext, Context, StateMachine};
+use paxos_actors::{Access, AccessContext, Context, Encoding, StateMachine};
 use paxos_core::IdempotencyKey;
 use serde::{Deserialize, Serialize};
 
@@ -51,6 +51,7 @@ pub(super) enum OfficeQuery {
 
 impl StateMachine for BoxOffice {
     const NAME: &'static str = "box-office";
+    const ENCODING: Encoding = Encoding::Compact;
     /// A seat and a timestamp.
     type Command = (u64, u64);
     type Reply = bool;

@@ -25,6 +25,7 @@ enum IndexCommand {
 }
 
 impl<const IS_DESCRIBED: bool> StateMachine for Index<IS_DESCRIBED> {
+    const NAME: &'static str = "service";
     const ENCODING: Encoding =
         if IS_DESCRIBED { Encoding::SelfDescribing } else { Encoding::Compact };
     type Command = IndexCommand;
@@ -50,6 +51,8 @@ impl<const IS_DESCRIBED: bool> StateMachine for Index<IS_DESCRIBED> {
 struct JsonSet(HashSet<u8>);
 
 impl StateMachine for JsonSet {
+    const NAME: &'static str = "service";
+    const ENCODING: Encoding = Encoding::Compact;
     type Command = u8;
     type Reply = ();
     type Query = ();
@@ -206,6 +209,8 @@ struct Forgetful {
 }
 
 impl StateMachine for Forgetful {
+    const NAME: &'static str = "service";
+    const ENCODING: Encoding = Encoding::Compact;
     /// The growth of the padding, and the next bonus.
     type Command = (usize, u64);
     type Reply = ();
@@ -256,6 +261,8 @@ impl From<Vec<String>> for SortedTexts {
 }
 
 impl StateMachine for SortedTexts {
+    const NAME: &'static str = "service";
+    const ENCODING: Encoding = Encoding::Compact;
     type Command = usize;
     type Reply = ();
     type Query = ();

@@ -39,6 +39,7 @@ macro_rules! account {
         }
 
         impl StateMachine for $name {
+            const NAME: &'static str = "service";
             $(const VERSION: u32 = $version;)?
             const ENCODING: Encoding = Encoding::$encoding;
             type Command = $command;

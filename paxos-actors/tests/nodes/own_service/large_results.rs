@@ -10,7 +10,7 @@ use paxos_actors::client::{ClientError, ReadLevel, TopicFilter, Watched, Watcher
 use paxos_actors::http;
 use paxos_actors::http::{HttpCaller, HttpError, Routes};
 use paxos_actors::service::Position;
-use paxos_actors::{Client, Context, StateMachine};
+use paxos_actors::{Client, Context, Encoding, StateMachine};
 use paxos_core::IdempotencyKey;
 use paxos_core::internal::RESULT_MAX;
 use paxos_net::internal::PEER_FRAME_MAX;
@@ -32,6 +32,7 @@ struct Texts(u64);
 
 impl StateMachine for Texts {
     const NAME: &'static str = "texts";
+    const ENCODING: Encoding = Encoding::Compact;
     type Command = usize;
     type Reply = String;
     type Query = usize;

@@ -25,6 +25,7 @@ struct Heavy<const COUNTS: bool> {
 }
 
 impl<const COUNTS: bool> StateMachine for Heavy<COUNTS> {
+    const NAME: &'static str = "service";
     const ENCODING: Encoding = Encoding::SelfDescribing;
     type Command = String;
     type Reply = ();

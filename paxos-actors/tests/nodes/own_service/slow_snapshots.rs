@@ -8,7 +8,7 @@ use actix_web::web::get;
 use paxos_actors::client::{ClientError, ReadLevel};
 use paxos_actors::election::ElectionPolicy;
 use paxos_actors::http::{HttpCaller, HttpError, Routes};
-use paxos_actors::{Access, AccessContext, Context, NodeId, StateMachine, Time};
+use paxos_actors::{Access, AccessContext, Context, Encoding, NodeId, StateMachine, Time};
 use serde::{Deserialize, Serialize, Serializer};
 
 use super::fixtures::web::answer;
@@ -41,6 +41,8 @@ enum NoticeQuery {
 }
 
 impl StateMachine for Notice {
+    const NAME: &'static str = "service";
+    const ENCODING: Encoding = Encoding::Compact;
     type Command = NoticeCommand;
     type Reply = ();
     type Query = NoticeQuery;

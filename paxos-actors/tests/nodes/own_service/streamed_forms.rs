@@ -28,6 +28,7 @@ impl<T, const IS_DESCRIBED: bool> Default for List<T, IS_DESCRIBED> {
 }
 
 impl<T: Data, const IS_DESCRIBED: bool> StateMachine for List<T, IS_DESCRIBED> {
+    const NAME: &'static str = "service";
     const ENCODING: Encoding =
         if IS_DESCRIBED { Encoding::SelfDescribing } else { Encoding::Compact };
     type Command = T;
@@ -47,6 +48,8 @@ impl<T: Data, const IS_DESCRIBED: bool> StateMachine for List<T, IS_DESCRIBED> {
 struct Wrapper(List<u8, false>);
 
 impl StateMachine for Wrapper {
+    const NAME: &'static str = "service";
+    const ENCODING: Encoding = Encoding::Compact;
     type Command = u8;
     type Reply = ();
     type Query = ();
@@ -72,6 +75,8 @@ impl StateMachine for Wrapper {
 struct NeverEmpty(Option<u8>);
 
 impl StateMachine for NeverEmpty {
+    const NAME: &'static str = "service";
+    const ENCODING: Encoding = Encoding::Compact;
     type Command = u8;
     type Reply = ();
     type Query = ();
@@ -93,6 +98,8 @@ impl StateMachine for NeverEmpty {
 struct Unstreamed(Vec<u8>);
 
 impl StateMachine for Unstreamed {
+    const NAME: &'static str = "service";
+    const ENCODING: Encoding = Encoding::Compact;
     const STREAMS_SNAPSHOTS: bool = false;
     type Command = u8;
     type Reply = ();

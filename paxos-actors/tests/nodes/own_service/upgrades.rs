@@ -15,6 +15,7 @@ use crate::support::until;
 struct Price<const VERSION: u32>(u64);
 
 impl<const VERSION: u32> StateMachine for Price<VERSION> {
+    const NAME: &'static str = "service";
     const VERSION: u32 = VERSION;
     const ENCODING: Encoding = Encoding::SelfDescribing;
     type Command = u64;

@@ -25,6 +25,7 @@ pub enum OldCommand {
 
 impl StateMachine for Old {
     const NAME: &'static str = "sum";
+    const ENCODING: paxos_core::Encoding = paxos_core::Encoding::Compact;
     type Command = OldCommand;
     type Reply = u64;
     type Query = ();
@@ -56,6 +57,7 @@ enum NewCommand {
 
 impl<const DECLARED: bool> StateMachine for New<DECLARED> {
     const NAME: &'static str = Old::NAME;
+    const ENCODING: paxos_core::Encoding = paxos_core::Encoding::Compact;
     const VERSION: u32 = if DECLARED { 2 } else { 1 };
     type Command = NewCommand;
     type Reply = u64;

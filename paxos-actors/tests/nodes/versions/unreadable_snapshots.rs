@@ -29,6 +29,7 @@ enum Command {
 
 impl<J: Job> StateMachine for Queue<J> {
     const NAME: &'static str = "queue";
+    const ENCODING: paxos_core::Encoding = paxos_core::Encoding::Compact;
     type Command = Command;
     type Reply = ();
     type Query = ();
@@ -125,6 +126,7 @@ struct InJson(SkipsNone);
 
 impl StateMachine for InJson {
     const NAME: &'static str = "json";
+    const ENCODING: paxos_core::Encoding = paxos_core::Encoding::Compact;
     type Command = ();
     type Reply = ();
     type Query = ();

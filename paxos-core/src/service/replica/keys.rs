@@ -149,6 +149,7 @@ mod tests {
 
     impl StateMachine for HeldSeats {
         const NAME: &'static str = "seats";
+        const ENCODING: Encoding = Encoding::Compact;
         type Command = u8;
         type Reply = ();
         type Query = ();

@@ -23,6 +23,7 @@ struct Sum(u64);
 
 impl StateMachine for Sum {
     const NAME: &'static str = "sum";
+    const ENCODING: crate::Encoding = crate::Encoding::Compact;
     type Command = u64;
     type Reply = u64;
     type Query = u64;
@@ -60,6 +61,7 @@ struct Zeros;
 
 impl StateMachine for Zeros {
     const NAME: &'static str = "zeros";
+    const ENCODING: crate::Encoding = crate::Encoding::Compact;
     type Command = u64;
     type Reply = Bytes;
     type Query = ();

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use paxos_core::internal::{Operation, Replica};
-use paxos_core::{Configurations, Context, Membership, NodeId, SessionId, StateMachine};
+use paxos_core::{Configurations, Context, Encoding, Membership, NodeId, SessionId, StateMachine};
 use paxos_simulator::checkers::replication::Replication;
 use serde::{Deserialize, Serialize};
 
@@ -19,6 +19,7 @@ struct Nondeterministic {
 
 impl StateMachine for Nondeterministic {
     const NAME: &'static str = "nondeterministic";
+    const ENCODING: Encoding = Encoding::Compact;
     type Command = u64;
     type Reply = ();
     type Query = ();

@@ -5,7 +5,7 @@ use std::panic::resume_unwind;
 use std::time::Duration;
 
 use paxos_core::internal::ClusterId;
-use paxos_core::{Context, StateMachine};
+use paxos_core::{Context, Encoding, StateMachine};
 use serde::{Deserialize, Serialize};
 
 /// The service panics at this command.
@@ -27,6 +27,7 @@ pub(super) struct Receipt {
 
 impl StateMachine for Numbers {
     const NAME: &'static str = "numbers";
+    const ENCODING: Encoding = Encoding::Compact;
     type Command = u64;
     type Reply = Receipt;
     type Query = ();

@@ -23,6 +23,7 @@ enum Tagged {
 struct Service;
 
 impl StateMachine for Service {
+    const NAME: &'static str = "service";
     const ENCODING: Encoding = Encoding::SelfDescribing;
     type Command = Command;
     type Reply = ();

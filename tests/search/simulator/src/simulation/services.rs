@@ -10,7 +10,7 @@ use lock::machine::LockView;
 use lock::{LockServiceV2, LockSession};
 use paxos_checkers::role_state::JsonState;
 use paxos_checkers::sum::Sum;
-use paxos_core::{Context, Event, RestoreError, StateMachine, Time};
+use paxos_core::{Context, Encoding, Event, RestoreError, StateMachine, Time};
 use serde::{Deserialize, Serialize};
 
 use super::chat_requests::{ChatRequest, REJECTED, encode_ids, room_name};
@@ -76,6 +76,7 @@ pub(crate) enum Deviation {
 
 impl StateMachine for Services {
     const NAME: &'static str = "services";
+    const ENCODING: Encoding = Encoding::Compact;
     const VERSION: u32 = LockServiceV2::VERSION;
     type Command = u64;
     type Reply = u64;

@@ -10,8 +10,8 @@ use paxos_actors::internal::{Directory, Snapshots};
 use paxos_actors::node::bootstrap::InitError;
 use paxos_core::internal::{Announcer, ClusterEntry, LogCursor, Origin, Reconfigure, Replica};
 use paxos_core::{
-    Ballot, Configurations, Context, FrameworkVersion, LocalMessage, Membership, NodeId, Proposal,
-    Random, StateMachine, Time, Value,
+    Ballot, Configurations, Context, Encoding, FrameworkVersion, LocalMessage, Membership, NodeId,
+    Proposal, Random, StateMachine, Time, Value,
 };
 use serde::{Deserialize, Serialize};
 use tempfile::TempDir;
@@ -33,6 +33,7 @@ struct NoState;
 
 impl StateMachine for NoState {
     const NAME: &'static str = "none";
+    const ENCODING: Encoding = Encoding::Compact;
     type Command = ();
     type Reply = ();
     type Query = ();
