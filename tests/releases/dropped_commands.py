@@ -1,4 +1,4 @@
-"""The clients and backups of a release meet a cluster of this tree in which commands fail."""
+"""The clients of a release meet a cluster of this tree in which commands fail."""
 
 import shlex
 import subprocess
@@ -22,11 +22,11 @@ def survive_drops(old: Path, new: Path, folder: Path) -> None:
         cluster.run("init --nodes ADDRESS,ADDRESS,ADDRESS", first)
         cluster.start(*NODES, program=first)
         await_new_framework(cluster, new)
-        follower = Follower(cluster)
+        follower = Follower(cluster, new)
 
         retry_with_correction(cluster, first, second)
         await_health(cluster, new)
-        require_restores(cluster, copy_after(follower, "retry"), "retry", [new, old])
+        require_restores(cluster, copy_after(follower, "retry"), "retry", new)
 
         call = cluster.spawn("call", f"incr {DROPPED} {PATIENT}")
         supervise(cluster, second, "the caller has an answer", lambda: call.poll() is not None)
@@ -34,7 +34,7 @@ def survive_drops(old: Path, new: Path, folder: Path) -> None:
         require_no_effect(cluster, cluster.spawn("call", f"incr {DROPPED} {PATIENT}"))
         print(f"  the old client prints: {cluster.log('call').strip()}")
         restore_across_drop(cluster, follower, new)
-        use_old_program(cluster, new, "after", [new, old])
+        use_old_program(cluster, new, "after")
 
 
 def failing_program(app: Path, script: Path, counter: str) -> Path:
@@ -89,12 +89,11 @@ def copy_after(follower: Follower, counter: str) -> Path:
 
 
 def restore_across_drop(cluster: Deployment, follower: Follower, new: Path) -> None:
-    """Neither `counter` fails at the command, so a restore that ran it would show its effect."""
+    """`counter` does not fail at the command, so a restore that ran it would show its effect."""
     copy = copy_after(follower, "verdict")
     follower.stop()
-    require_restores(cluster, copy, "verdict", [new, cluster.program])
-    add_base(cluster)
-    for program in (new, cluster.program):
-        ranges = cluster.json(f"backup --verify {FOLDER}", program)["ranges"]
-        require(len(ranges) == 1, f"the backup has a gap: {ranges}")
-    require_restores(cluster, cluster.folder / FOLDER, "verdict", [new, cluster.program])
+    require_restores(cluster, copy, "verdict", new)
+    add_base(cluster, new)
+    ranges = cluster.json(f"backup --verify {FOLDER}", new)["ranges"]
+    require(len(ranges) == 1, f"the backup has a gap: {ranges}")
+    require_restores(cluster, cluster.folder / FOLDER, "verdict", new)

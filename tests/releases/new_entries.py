@@ -13,9 +13,9 @@ from contents import (
     write_with_keys,
 )
 from deployment import ADMIN, PATIENT, Deployment, require, until
-from followers import FOLDER, Follower, add_base, copy_folder
+from followers import FOLDER, Follower, add_base, copy_folder, replace_old_follower
 from progress_file import knows_progress
-from rolling import NODES, await_health, await_new_framework, await_versions
+from rolling import NODES, await_health, await_new_framework
 from rolling_chat import await_newest_service
 
 OPERATOR_COMMANDS = (
@@ -36,19 +36,18 @@ def survive_new_entries(old: Path, new: Path, folder: Path) -> None:
         cluster.start(*NODES)
         create_table(cluster)
         write_one(cluster, "before")
-        old_service = await_versions(cluster, new)[0]["service"]
         follower = Follower(cluster)
         for node in NODES:
             cluster.stop(node)
             cluster.start(node, program=new)
             await_health(cluster, new)
+        follower = replace_old_follower(cluster, follower, new)
         await_new_framework(cluster, new)
-        has_service = await_newest_service(cluster, new) == old_service
-        restorers = [new, old] if has_service else [new]
+        await_newest_service(cluster, new)
         for number, event in enumerate(add_entries(cluster, new)):
             print(f"  after {event}", flush=True)
-            use_old_program(cluster, new, f"step-{number}", restorers)
-        restore_followed(cluster, follower, new, restorers)
+            use_old_program(cluster, new, f"step-{number}")
+        restore_followed(cluster, follower, new)
 
 
 def survive_migration(first: Path, old: Path, new: Path, folder: Path) -> None:
@@ -65,7 +64,7 @@ def survive_migration(first: Path, old: Path, new: Path, folder: Path) -> None:
         await_newest_service(cluster, new)
         cluster.program = old
         require(cluster.run(f"get before {PATIENT}") == "1", "the migrated command is lost")
-        use_old_program(cluster, new, "after", [new, old])
+        use_old_program(cluster, new, "after")
 
 
 def add_entries(cluster: Deployment, new: Path) -> Iterator[str]:
@@ -95,43 +94,39 @@ def add_entries(cluster: Deployment, new: Path) -> Iterator[str]:
     yield "another rejoin, and changes of members by the old program"
 
 
-def use_old_program(cluster: Deployment, new: Path, name: str, restorers: list[Path]) -> None:
+def use_old_program(cluster: Deployment, new: Path, name: str) -> None:
     await_health(cluster, new)
     write_one(cluster, name)
     transfer = f"leader transfer {ADMIN}"
     until("the leadership is transferred", lambda: cluster.attempt(transfer).returncode == 0)
     for line in OPERATOR_COMMANDS:
         cluster.run(f"{line} {ADMIN}")
-    cluster.run(f"backup {name} {ADMIN}")
-    require_restores(cluster, cluster.folder / name, name, restorers)
+    cluster.run(f"backup {name} {ADMIN}", new)
+    require_restores(cluster, cluster.folder / name, name, new)
 
 
-def restore_followed(
-    cluster: Deployment, follower: Follower, new: Path, restorers: list[Path]
-) -> None:
-    """The old follower has run since before the switch, and its only base is from that time."""
+def restore_followed(cluster: Deployment, follower: Follower, new: Path) -> None:
+    """The old program has begun the folder before the switch, and has taken its only base."""
     write_one(cluster, "newest")
     follower.await_command("newest")
     follower.stop()
     copy = copy_folder(cluster, cluster.folder / "one-base")
-    require_restores(cluster, copy, "newest", restorers)
-    add_base(cluster)
+    require_restores(cluster, copy, "newest", new)
+    add_base(cluster, new)
     follower = Follower(cluster, new)
     write_one(cluster, "continued")
     follower.await_command("continued")
     follower.stop()
-    for program in (new, cluster.program):
-        ranges = cluster.json(f"backup --verify {FOLDER}", program)["ranges"]
-        require(len(ranges) == 1, f"the backup has a gap: {ranges}")
-    require_restores(cluster, cluster.folder / FOLDER, "continued", restorers)
-    print("  what the old `backup --follow` has stored across the switch can be restored")
+    ranges = cluster.json(f"backup --verify {FOLDER}", new)["ranges"]
+    require(len(ranges) == 1, f"the backup has a gap: {ranges}")
+    require_restores(cluster, cluster.folder / FOLDER, "continued", new)
+    print("  the folder of the old `backup --follow` continues across the switch, and is restored")
 
 
-def require_restores(cluster: Deployment, backup: Path, newest: str, programs: list[Path]) -> None:
-    """Each program restores the state of the cluster, whose last command has the text `newest`."""
+def require_restores(cluster: Deployment, backup: Path, newest: str, program: Path) -> None:
+    """The program restores the state of the cluster, whose last command has the text `newest`."""
     lines = [listing(cluster)]
     expected = ask(cluster, lines)
     require(newest in str(expected), f"the old client does not read `{newest}`: {expected}")
-    for number, program in enumerate(programs):
-        restored = backup.with_name(f"{backup.name}-restored-{number}")
-        require_same(expected, ask_restored(program, backup, restored, lines))
+    restored = backup.with_name(f"{backup.name}-restored")
+    require_same(expected, ask_restored(program, backup, restored, lines))

@@ -9,7 +9,7 @@ from pathlib import Path
 
 from answers import ask, ask_restored, require_same
 from deployment import ADMIN, PATIENT, TIMEOUT, Deployment, free_port, require, until
-from followers import FOLDER, Follower
+from followers import FOLDER, Follower, replace_old_follower, require_old_backups_fail
 from relay import Relay
 
 NODES = (1, 2, 3)
@@ -50,9 +50,10 @@ def roll(old: Path, new: Path, folder: Path, rtt_ms: int) -> None:
             cluster.settings(1).unlink()
             restart_without_switch(old, 3, 2, 1)
             restart_without_switch(new, 1, 2)
-            follower = Follower(cluster, new)
+            follower = Follower(cluster)
             old_identity = (cluster.folder / IDENTITY).read_bytes()
             restart(cluster, 3, new, new)
+            follower = replace_old_follower(cluster, follower, new)
             await_new_framework(cluster, new)
             await_increments(cluster)
 
@@ -60,6 +61,7 @@ def roll(old: Path, new: Path, folder: Path, rtt_ms: int) -> None:
         after = await_versions(cluster, new)[0]
         has_switched = after["framework"] > before["framework"]
         if has_switched:
+            require_old_backups_fail(cluster)
             require_old_node_stops_at_switch(cluster, new, old_identity)
         operate_with_old_program(cluster, new, before, after, folder / "restored")
         if has_switched:
@@ -222,7 +224,7 @@ def operate_with_old_program(
     require(members() == [*NODES], "node 4 is still a member")
     await_new_framework(cluster, new)
 
-    cluster.run(f"backup backup {ADMIN}")
+    cluster.run(f"backup backup {ADMIN}", new)
     answers = ask_restored(new, cluster.folder / "backup", restored, ["list"])
     require_same(ask(cluster, ["list"]), answers)
 

@@ -59,14 +59,10 @@ macro_rules! sum {
 }
 
 impl<const IS_COMPACT: bool> StateMachine for Old<IS_COMPACT> {
-    const NAME: &'static str = "service";
-    const ENCODING: Encoding = Encoding::Compact;
     sum!(version 1, IS_COMPACT, OldCommand, |sum, OldCommand::Add(by)| sum + by);
 }
 
 impl<const IS_COMPACT: bool> StateMachine for New<IS_COMPACT> {
-    const NAME: &'static str = "service";
-    const ENCODING: Encoding = Encoding::Compact;
     sum!(version 2, IS_COMPACT, NewCommand, |sum, command| match command {
         NewCommand::Add(by) => sum + by,
         NewCommand::Double => 2 * sum,
@@ -74,8 +70,6 @@ impl<const IS_COMPACT: bool> StateMachine for New<IS_COMPACT> {
 }
 
 impl StateMachine for Extended {
-    const NAME: &'static str = "service";
-    const ENCODING: Encoding = Encoding::Compact;
     sum!(version 2, false, OldCommand, |sum, OldCommand::Add(by)| sum + by);
 }
 
