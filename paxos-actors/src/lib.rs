@@ -123,8 +123,8 @@ pub use paxos_net::{Client, ClientOf};
 pub mod service {
     #[doc(no_inline)]
     pub use paxos_core::{
-        EncodingError, Event, FrameworkVersion, IdempotencyKey, Position, Rejection, RestoreError,
-        SessionId, SessionLimits, Slot, service::batch::COMMAND_MAX,
+        EncodingError, Event, FrameworkVersion, IdempotencyKey, NoSeed, Position, Rejection,
+        RestoreError, SessionId, SessionLimits, Slot, service::batch::COMMAND_MAX,
     };
 
     #[doc(no_inline)]

@@ -133,7 +133,7 @@ pub use crate::roles::election::options::{ElectionOptions, ElectionPolicy};
 pub use crate::roles::learner::Learner;
 pub use crate::roles::proposer::{Proposer, ProposerOptions};
 pub use crate::service::access::{Access, AccessContext};
-pub use crate::service::context::Context;
+pub use crate::service::context::{Context, NoSeed};
 pub use crate::service::events::{Event, Position, TopicFilter};
 pub use crate::service::rejection::Rejection;
 pub use crate::service::state_machine::{RestoreError, StateMachine};

@@ -112,3 +112,71 @@ fn frame(record: &ResultRecord) -> Vec<u8> {
     let checked = encode(record);
     [&(checked.len() as u32).to_le_bytes()[..], &checked].concat()
 }
+
+#[cfg(test)]
+mod tests {
+    use paxos_core::internal::Replica;
+    use proptest::prelude::{any, proptest};
+    use proptest::sample::Index;
+
+    use super::*;
+    use crate::log::memory::MemoryDisk;
+
+    fn point(first: u64) -> ResultPoint {
+        ResultPoint { first: Slot(first), slots: Vec::new(), state: Some(u64::MAX - first) }
+    }
+
+    proptest! {
+        #[test]
+        fn a_cut_or_changed_file_gives_exactly_the_records_before_that_place(
+            count in 1..20u64,
+            place in any::<Index>(),
+            bits in 1..=u8::MAX,
+        ) {
+            let mut records = Vec::from_iter((0..count).map(point).map(ResultRecord::Point));
+            let mut bytes = Vec::from_iter(records.iter().flat_map(frame));
+            assert_eq!(decode_results(&bytes), records);
+            let place = place.index(bytes.len());
+            records.truncate(place / frame(&records[0]).len());
+            assert_eq!(decode_results(&bytes[..place]), records);
+            bytes[place] ^= bits;
+            assert_eq!(decode_results(&bytes), records);
+        }
+    }
+
+    #[test]
+    fn points_stay_until_their_slots_are_trimmed() {
+        let mut disk = MemoryDisk::new().shared();
+        let log = RetainedLog::default();
+        let types = Replica::<NoState>::result_types();
+        let mut files = ResultFiles::new(Box::new(disk.clone()), types, log.clone());
+        let mut oldest_after = |first: u64, trimmed: u64| {
+            log.review(Slot(trimmed), 1, None);
+            files.write(&Vec::from_iter((first..first + 20_000).map(point))).unwrap();
+            let records = ResultFiles::read(&mut disk).unwrap();
+            let ResultRecord::Point(oldest) = &records[1] else { panic!("the types come first") };
+            oldest.first.0
+        };
+        assert_eq!(oldest_after(1, 0), 1);
+        assert_eq!(oldest_after(20_001, 0), 1);
+        assert_eq!(oldest_after(40_001, 30_000), 1);
+        assert_eq!(oldest_after(60_001, 30_000), 1);
+        assert_eq!(oldest_after(80_001, 50_000), 40_001);
+    }
+
+    #[derive(Default, serde::Serialize, serde::Deserialize)]
+    struct NoState;
+
+    impl paxos_core::StateMachine for NoState {
+        const NAME: &'static str = "nothing";
+        const ENCODING: paxos_core::Encoding = paxos_core::Encoding::Compact;
+        type Command = ();
+        type Reply = ();
+        type Query = ();
+        type Answer = ();
+
+        fn apply(&mut self, _: &mut paxos_core::Context<'_>, (): ()) {}
+
+        fn query(&self, (): ()) {}
+    }
+}

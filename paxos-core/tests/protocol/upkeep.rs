@@ -336,3 +336,48 @@ fn the_node_that_is_ahead_finds_that_a_peer_has_applied_other_values() {
         assert_eq!(found, expected);
     }
 }
+
+/// The fencing number with which a new cluster is led at this time.
+fn first_fencing_number(stored: FrameworkVersion, now: Time) -> Option<u64> {
+    let mut leader = Leader::start(1, stored);
+    leader.now = now;
+    let effects = leader.lead_under(BALLOT);
+    assert_eq!(leader.upkeep.status().fencing_number, None);
+    leader.commit(&effects, MS);
+    leader.upkeep.status().fencing_number
+}
+
+#[test]
+fn the_fencing_number_rises_although_the_log_has_gone_back() {
+    let date = DATE.as_micros() as u64;
+    assert_eq!(first_fencing_number(FrameworkVersion::V5, Time(0)), Some(date));
+    assert_eq!(first_fencing_number(FrameworkVersion::V5, Time(900)), Some(date + 900));
+    assert_eq!(first_fencing_number(FrameworkVersion::V4, Time(900)), Some(1));
+}
+
+#[test]
+fn the_fencing_number_rises_although_the_date_stands_still() {
+    let (mut leader, effects) = Leader::elect();
+    leader.commit(&effects, Duration::ZERO);
+    let first = leader.upkeep.status().fencing_number.unwrap();
+    leader.replica = Replica::restore(&leader.replica.snapshot()).unwrap();
+    let effects = leader.lead_under(Ballot { round: 2, ..BALLOT });
+    assert_eq!(leader.upkeep.status().fencing_number, None);
+    leader.commit(&effects, Duration::ZERO);
+    assert_eq!(leader.upkeep.status().fencing_number, Some(first + 1));
+}
+
+#[test]
+fn the_switch_brings_a_seed_and_leaves_the_leader_its_fencing_number() {
+    let mut leader = Leader::start(1, FrameworkVersion::V4);
+    let effects = leader.lead_under(BALLOT);
+    leader.commit(&effects, MS);
+    let switch = Proposal::Commands(ClusterEntry::Upgrade(FrameworkVersion::V5).encode());
+    let switch = UpkeepEffect::Local(LocalMessage::Propose { ticket: 0, proposal: switch });
+    let effects = leader.commit(&[switch], MS);
+    let [(_, Proposal::Commands(bytes))] = &proposals(&effects)[..] else { panic!("{effects:?}") };
+    let entry = ClusterEntry::decode(bytes).unwrap();
+    assert!(format!("{entry:?}").ends_with("Seed(..))"), "{entry:?}");
+    leader.commit(&effects, MS);
+    assert_eq!(leader.upkeep.status().fencing_number, Some(1));
+}

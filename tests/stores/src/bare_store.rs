@@ -24,6 +24,8 @@ pub struct BareStore<D> {
     pub slot: u64,
     pub version: u32,
     pub framework: FrameworkVersion,
+    /// `None` as in a slot of release 0.5.0.
+    pub seed: Option<[u8; 32]>,
     pub identity: &'static str,
     pub events: Vec<Event>,
     /// Shows the digest of the last call.
@@ -46,6 +48,7 @@ impl<D: DiskStateMachine> BareStore<D> {
             slot: 0,
             version: 1,
             framework: FrameworkVersion::LATEST,
+            seed: Some([7; 32]),
             identity: "client/ada",
             events: Vec::new(),
             digest: String::new(),
@@ -63,8 +66,12 @@ impl<D: DiskStateMachine> BareStore<D> {
         let context = Context::new(slot, time, SessionId(1), self.identity, &mut self.events);
         let mut context = context.with_date(DATE).with_framework_version(self.framework);
         context.version = self.version;
+        if let Some(seed) = self.seed {
+            context = context.with_seed(seed);
+        }
         let result = call(self.store.as_mut().unwrap(), &mut context);
-        self.digest = format!("{:?}", context.savepoint()).split_once("digest").unwrap().1.into();
+        let savepoint = format!("{:?}", context.savepoint());
+        self.digest = savepoint.split(", ").find(|part| part.starts_with("digest")).unwrap().into();
         result
     }
 

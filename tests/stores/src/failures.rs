@@ -6,7 +6,7 @@
 //! the program is a corrected one.
 
 use std::hint::black_box;
-use std::sync::Mutex;
+use std::sync::{LazyLock, Mutex};
 use std::{env, io, process, thread};
 
 /// Each counter of the kind `cache` takes this lock, and `cache-bad` panics under it.
@@ -42,6 +42,13 @@ pub fn fail_at(counter: &str) -> io::Result<()> {
         _ => {}
     }
     Ok(())
+}
+
+/// Whether `FAILS` names this edit of the program: `fee` takes 1 from each increment, and `error`
+/// changes the error of `set`.
+pub(crate) fn is_edited(edit: &str) -> bool {
+    static LIST: LazyLock<String> = LazyLock::new(|| env::var("FAILS").unwrap_or_default());
+    *LIST == edit
 }
 
 fn recurse() {

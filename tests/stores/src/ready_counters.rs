@@ -9,7 +9,7 @@ use paxos_sqlite::rusqlite::{self, OptionalExtension, ffi};
 use paxos_sqlite::{Row, SqlReader, SqlService, SqlTransaction, params};
 
 use crate::ballast::ballast_of;
-use crate::failures::fail_at;
+use crate::failures::{fail_at, is_edited};
 
 /// Counters in either store.
 pub struct ReadyCounters;
@@ -115,12 +115,13 @@ pub(crate) fn changed(
     let (Command::Incr { name, .. } | Command::Set { name, .. }) = &command;
     let present = value_of(name)?.unwrap_or(0);
     let reply = match command {
-        Command::Incr { by, .. } => Ok(present.wrapping_add(by)),
+        Command::Incr { by, .. } => Ok(present.wrapping_add(by - u64::from(is_edited("fee")))),
         Command::Set { value, if_value, .. }
             if if_value.is_none_or(|expected| expected == present) =>
         {
             Ok(value)
         }
+        Command::Set { .. } if is_edited("error") => Err(CounterError::Differs { present: 0 }),
         Command::Set { .. } => Err(CounterError::Differs { present }),
     };
     Ok((name.clone(), reply))

@@ -11,6 +11,7 @@ mod backup_streams;
 mod backups;
 mod callers;
 mod certificates;
+mod changed_results;
 mod chat;
 mod chat_input;
 mod command_line;

@@ -173,6 +173,25 @@ fn never_drop_keeps_a_failing_command_for_the_corrected_program() {
 }
 
 #[test]
+fn dev_accepts_an_edit_and_says_that_serve_would_not() {
+    let cluster = FailingDev::new("memory");
+    let dev = cluster.start(&[("FAILS", "")]);
+    cluster.increment("hits").assert_ok();
+    let results = cluster.home.path().join("dev/node-1/data/results");
+    let size = || results.metadata().map_or(0, |file| file.len());
+    let before = size();
+    until("a node makes a point", || {
+        cluster.increment("other").assert_ok();
+        (size() > before).then_some(())
+    });
+    dev.signal(Signal::INT);
+    dev.wait().assert_ok();
+    let dev = cluster.start(&[("FAILS", "fee")]);
+    assert_eq!(cluster.increment("hits").assert_ok(), r#"{"Ok":2}"#);
+    until("it warns", || dev.stderr().contains("--allow-differences").then_some(()));
+}
+
+#[test]
 fn the_nodes_of_dev_stop_when_it_is_killed() {
     let home = tempfile::tempdir().unwrap();
     let (mut process, _) = dev(home.path(), "0");

@@ -4,6 +4,7 @@
 mod batch_costs;
 mod canaries;
 mod catching_up;
+mod changed_results;
 mod database;
 mod deadly_calls;
 mod distant_clients;

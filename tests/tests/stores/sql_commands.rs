@@ -109,6 +109,35 @@ fn dates_and_random_numbers_come_from_the_log() {
 }
 
 #[test]
+fn random_numbers_follow_the_seed_and_survive_a_rollback() {
+    let draw = |seed| {
+        let mut store = BareSql::new();
+        store.seed = seed;
+        store.ok("CREATE TABLE t (id UNIQUE, n)");
+        let row = store.ok("INSERT INTO t VALUES (hex(randomblob(9)), random()) RETURNING *");
+        // This ends the whole transaction, so the store runs the first insert again.
+        store.refuses("INSERT OR ROLLBACK INTO t SELECT * FROM t", "UNIQUE");
+        assert_eq!(store.ok("SELECT * FROM t"), row);
+        row
+    };
+    assert_eq!(draw(Some([1; 32])), draw(Some([1; 32])));
+    assert_ne!(draw(Some([1; 32])), draw(Some([2; 32])));
+    assert_eq!(draw(None), "OLD_NUMBERS", "the numbers of release 0.5.0");
+}
+
+#[test]
+fn two_queries_get_different_random_numbers() {
+    let mut store = BareSql::new();
+    store.commit();
+    let mut draw = || {
+        let read = store
+            .read_within(std::time::Duration::from_secs(60), query("SELECT hex(randomblob(16))"));
+        read.unwrap().rows
+    };
+    assert_ne!(draw(), draw());
+}
+
+#[test]
 fn statements_that_escape_the_store_or_differ_between_nodes_are_refused() {
     let mut store = BareSql::new();
     store.ok("CREATE TABLE t (x); CREATE TABLE s (id INTEGER PRIMARY KEY AUTOINCREMENT);

@@ -1,5 +1,7 @@
 //! Ordinary Rust in a user's service neither loses data nor stops the cluster.
 
+mod changed_results;
+mod client_types;
 mod dates;
 mod divergence;
 mod edits;
@@ -11,6 +13,7 @@ mod large_states;
 mod limits;
 mod old_disk;
 mod panics_and_hangs;
+mod random_bytes;
 mod replays;
 mod restores;
 mod slow_snapshots;

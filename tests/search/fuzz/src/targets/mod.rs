@@ -41,6 +41,7 @@ use serde::de::DeserializeOwned;
 
 mod drop_files;
 mod formation;
+mod results;
 pub mod seeds;
 mod service_values;
 
@@ -55,7 +56,7 @@ const SNAPSHOT: &str = "snapshot-00000000000000000009.snap";
 pub type Target = fn(&[u8]) -> bool;
 
 /// All targets, by the names of their programs and of their folders in the corpus.
-pub const TARGETS: [(&str, Target); 20] = [
+pub const TARGETS: [(&str, Target); 21] = [
     ("backup_log", backup_log),
     ("client_frames", client_frames),
     ("cluster_file", cluster_file),
@@ -71,6 +72,7 @@ pub const TARGETS: [(&str, Target); 20] = [
     ("old_state", old_state),
     ("peer_frames", peer_frames),
     ("public_url", public_url),
+    ("results", results::check),
     ("service_values", service_values::decode),
     ("snapshot_file", snapshot_file),
     ("sql_text", sql_text),
@@ -157,6 +159,7 @@ pub fn hellos(input: &[u8]) -> bool {
         | read_frames::<HelloAnswer>(input, CLIENT_FRAME_MAX)
         | read_frames::<ClientHello>(input, CLIENT_FRAME_MAX)
         | read_frames::<ClientWelcome>(input, CLIENT_FRAME_MAX)
+        | read_frames::<Option<paxos_core::internal::ServiceTypes>>(input, CLIENT_FRAME_MAX)
 }
 
 /// Reads a stream that arrives in pieces. The first byte selects the codec and the size of the

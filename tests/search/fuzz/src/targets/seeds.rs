@@ -10,9 +10,10 @@ use lock::{ClientInfo, LockServiceV2, SessionTimes};
 use paxos_actors::config::ClusterFile;
 use paxos_actors::internal::{MemoryDisk, Snapshots};
 use paxos_core::internal::{
-    Batch, ClusterEntry, CommandPlace, Commands, DropEntry, DropMessage, ElectionMessage, Entry,
-    Heartbeat, Life, MigratedBatch, MigratedOperation, Operation, Origin, Outcome, Reconfigure,
-    Record, Replica, RunAncestry, SlotHold, Synced, UpkeepMessage, VersionEnvelope, hashed_form,
+    Announcement, Batch, ClusterEntry, CommandPlace, Commands, DropEntry, DropMessage,
+    ElectionMessage, Entry, Heartbeat, Life, MigratedBatch, MigratedOperation, Operation, Origin,
+    Outcome, Reconfigure, Record, Replica, RunAncestry, Seed, SlotHold, Synced, UpkeepMessage,
+    VersionEnvelope, hashed_form,
 };
 use paxos_core::{
     AcceptorMessage, Ballot, Configurations, FrameworkVersion, LearnerMessage, Message, NodeId,
@@ -78,6 +79,7 @@ pub fn of(target: &str) -> Vec<Vec<u8>> {
         "log" => vec![log()],
         "peer_frames" => [peer_frames(), drop_frames()].concat(),
         "public_url" => ["https://example.org/a/b", "HTTP://[::1]:80/"].map(Vec::from).into(),
+        "results" => super::results::seeds(),
         "service_values" => super::service_values::seeds(),
         "sql_text" => vec!["SELECT ';' /* ; */; CREATE TRIGGER [t] BEGIN x; END; -- é".into()],
         "snapshot_file" => {
@@ -313,7 +315,12 @@ fn cluster_entries() -> Vec<Vec<u8>> {
     let mut batch = MigratedBatch::default();
     batch.identities = vec!["client/ada".to_owned()];
     batch.operations = vec![(0, MigratedOperation::Open), (0, run)];
-    let entries = [ClusterEntry::Upgrade(FrameworkVersion::V2), ClusterEntry::Migrated(batch)];
+    let announcement = Announcement::of_date(std::time::Duration::from_secs(1_800_000_000));
+    let entries = [
+        ClusterEntry::Upgrade(FrameworkVersion::V2),
+        ClusterEntry::Migrated(batch),
+        ClusterEntry::AnnounceWithSeed(announcement, Seed([7; 32])),
+    ];
     let entries = entries.into_iter().chain(DROP_ENTRIES.map(ClusterEntry::Drops));
     entries.map(|entry| [&[0], &entry.encode()[..]].concat()).collect()
 }

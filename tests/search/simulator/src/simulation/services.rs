@@ -59,7 +59,7 @@ impl JsonState for Services {
 
 /// What a planted bug changes in the services of a replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Deviation {
+pub enum Deviation {
     /// The replies of the sum, but not the state.
     Replies,
     /// A part of the state that no reply shows.
@@ -182,7 +182,7 @@ impl StateMachine for Services {
 
 impl Services {
     /// Plants a bug into this instance.
-    pub(crate) fn deviate(&self, deviation: Deviation) {
+    pub fn deviate(&self, deviation: Deviation) {
         self.deviation.set(Some(deviation));
     }
 
