@@ -22,9 +22,9 @@ impl FrameworkVersion {
     /// Release 0.3.0. It adds the `Lineage` of the log, and refuses unknown idempotency keys in a
     /// batch that others have overtaken.
     pub const V3: Self = Self(3);
-    /// Releases 0.4.0 and 0.5.0. Nodes send each other their memberships and the condition of their links.
-    /// The store on SQLite has further rules for commands. The cluster drops a command at which
-    /// every replica fails. It rejects a repeat in which a route has decided otherwise.
+    /// Releases 0.4.0 and 0.5.0. Nodes send each other their memberships and the condition of their
+    /// links. The store on SQLite has further rules for commands. The cluster drops a command at
+    /// which every replica fails. It rejects a repeat in which a route has decided otherwise.
     pub const V4: Self = Self(4);
     /// Release 0.6.0. Leaders announce a secret seed for random bytes, and their fencing numbers
     /// follow the date. A node sends the types of its service to each client.
