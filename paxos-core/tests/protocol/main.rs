@@ -19,6 +19,7 @@ mod learner;
 mod lease_length;
 mod local_orders;
 mod measurements;
+mod narrow_rounds;
 mod peer_snapshots;
 mod priorities;
 mod quorums;

@@ -122,7 +122,11 @@ fn random_numbers_follow_the_seed_and_survive_a_rollback() {
     };
     assert_eq!(draw(Some([1; 32])), draw(Some([1; 32])));
     assert_ne!(draw(Some([1; 32])), draw(Some([2; 32])));
-    assert_eq!(draw(None), "OLD_NUMBERS", "the numbers of release 0.5.0");
+    assert_eq!(
+        draw(None),
+        "65C9B8EDCF4B49127B -8296375846105143633",
+        "the numbers of release 0.5.0"
+    );
 }
 
 #[test]

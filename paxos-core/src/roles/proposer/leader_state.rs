@@ -243,7 +243,7 @@ pub(crate) struct Rounds {
     last: u64,
     /// When a quorum last completed a round.
     pub(crate) confirmed: Time,
-    /// When the next round is due.
+    /// When the next round is due, unless a narrow one stays open.
     pub(crate) due: Time,
     /// The lease from the newest round in which a quorum granted one.
     pub(crate) lease: HeldLease,
@@ -251,6 +251,12 @@ pub(crate) struct Rounds {
     /// this time, so it does not show the true age of these rounds. Or a former life may have
     /// answered them.
     distrusted: Option<Time>,
+    /// The quorum that has completed the last round for all acceptors.
+    #[serde(default)]
+    quickest: BTreeSet<NodeId>,
+    /// Until this time, a round for reads asks only those.
+    #[serde(default)]
+    narrow_until: Time,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -263,6 +269,9 @@ struct Round {
     answered: BTreeSet<NodeId>,
     granted_by: BTreeSet<NodeId>,
     reads: Vec<u64>,
+    /// `None` for a round that has asked all acceptors.
+    #[serde(default)]
+    widens_at: Option<Time>,
 }
 
 /// The maximum number of open rounds. The reads of an older round move to the next one.
@@ -278,7 +287,34 @@ impl Rounds {
             due: now,
             lease: HeldLease::default(),
             distrusted: None,
+            quickest: BTreeSet::new(),
+            narrow_until: Time(0),
         }
+    }
+
+    /// A round asks all acceptors. The quorum that answers first may serve alone until this time.
+    pub(crate) fn allow_narrow_rounds(&mut self, until: Time) {
+        self.quickest.clear();
+        self.narrow_until = until;
+    }
+
+    /// The acceptors for a narrow round, if one is allowed.
+    pub(crate) fn narrow(&self, now: Time, quorums: &Quorums) -> Option<BTreeSet<NodeId>> {
+        let is_allowed = now < self.narrow_until && quorums.is_phase2(&self.quickest);
+        is_allowed.then(|| self.quickest.clone())
+    }
+
+    /// The newest round is narrow. If it is still open at this time, one for all acceptors is due.
+    pub(crate) fn widen_at(&mut self, time: Time) {
+        if let Some(mut newest) = self.open.last_entry() {
+            newest.get_mut().widens_at = Some(time);
+        }
+    }
+
+    /// When the next round for all acceptors is due.
+    pub(crate) fn next_due(&self) -> Time {
+        let widens_at = self.open.last_key_value().and_then(|(_, newest)| newest.widens_at);
+        widens_at.map_or(self.due, |time| time.min(self.due))
     }
 
     /// Drops the lease, and takes none from the rounds that are open.
@@ -308,6 +344,7 @@ impl Rounds {
             answered: BTreeSet::new(),
             granted_by: BTreeSet::new(),
             reads,
+            widens_at: None,
         };
         self.open.insert(self.last, round);
         if self.open.len() > OPEN_ROUNDS_MAX
@@ -351,6 +388,9 @@ impl Rounds {
             return Vec::new();
         }
         self.confirmed = now;
+        if now < self.narrow_until && round.widens_at.is_none() {
+            self.quickest = round.answered.clone();
+        }
         let next = round.next;
         let may_read = round.may_read;
         let mut newer = self.open.split_off(&(number + 1));

@@ -588,7 +588,7 @@ impl Proposer {
         let accept_at = leadership.accept_at;
         let elected = leadership.elected;
         let in_flight = !leadership.in_flight.is_empty();
-        let due = leadership.rounds.due;
+        let due = leadership.rounds.next_due();
         if self.schedule_timed_batch(now) {
             self.propose_ready(now, out);
         }
@@ -710,7 +710,7 @@ impl Role for Proposer {
             deadline = deadline.min(leadership.accept_at);
         }
         deadline = deadline.min(if leadership.elected {
-            leadership.rounds.due
+            leadership.rounds.next_due()
         } else {
             self.campaign_deadline(leadership)
         });

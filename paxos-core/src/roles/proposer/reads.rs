@@ -11,6 +11,11 @@ use crate::roles::lease;
 
 use super::{Proposer, WaitingRead};
 
+/// Under load, a near quorum confirms several rounds in this time. Only the first one asks all
+/// acceptors. The others are *narrow*: they ask the quorum that has answered it first. If a
+/// narrow round stays open for this time, a node of that quorum may have failed, so all are asked.
+const NARROW_TIME: Duration = Duration::from_millis(4);
+
 impl Proposer {
     /// Whether this leader holds a valid lease at `now`. To answer a read, take `now` from the
     /// clock after the learner has stamped the read. The answer may then take any time: the read
@@ -83,8 +88,14 @@ impl Proposer {
             (Some(sent), Some(spacing)) => sent.after(spacing),
             (Some(_), None) => return,
         };
+        let quorums = &self.configurations.at(self.next).quorums;
         if due > now {
             leadership.rounds.due = leadership.rounds.due.min(due);
+        } else if let Some(acceptors) = leadership.rounds.narrow(now, quorums) {
+            self.start_round(now, |acceptor| acceptors.contains(&acceptor), out);
+            if let Some(leadership) = &mut self.leadership {
+                leadership.rounds.widen_at(now.after(NARROW_TIME));
+            }
         } else {
             self.confirm(now, out);
         }
@@ -95,7 +106,10 @@ impl Proposer {
         let interval = self.confirm_interval();
         let Some(leadership) = self.leadership.as_mut() else { return };
         leadership.rounds.due = now.after(interval);
-        self.start_round(now, out);
+        if self.timers.has_near_quorum {
+            leadership.rounds.allow_narrow_rounds(now.after(NARROW_TIME));
+        }
+        self.start_round(now, |_| true, out);
         if self.safe > Slot::FIRST {
             for witness in self.configurations.at(self.next).witnesses() {
                 out.push(self.send(witness, AcceptorMessage::Trim { below: self.safe }));
@@ -103,13 +117,15 @@ impl Proposer {
         }
     }
 
-    fn start_round(&mut self, now: Time, out: &mut Vec<Effect>) {
+    /// Leaving out an acceptor is safe: it has the same effect as a lost message.
+    fn start_round(&mut self, now: Time, asks: impl Fn(NodeId) -> bool, out: &mut Vec<Effect>) {
         let reads = self.take_ready_reads();
         let Some(leadership) = self.leadership.as_mut() else { return };
         let number = leadership.rounds.start(now, self.next, &self.configurations, reads);
         let RoundId(round) = RoundId::new(number, self.lease);
         let ballot = leadership.ballot;
-        for acceptor in self.configurations.at(self.next).quorums.acceptors() {
+        let acceptors = self.configurations.at(self.next).quorums.acceptors();
+        for acceptor in acceptors.filter(|acceptor| asks(*acceptor)) {
             out.push(self.send(acceptor, AcceptorMessage::Confirm { ballot, round }));
         }
     }

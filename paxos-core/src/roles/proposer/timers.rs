@@ -19,6 +19,9 @@ pub(super) struct ProposerTimers {
     distance: Duration,
     /// The time between two rounds with reads; `None`: one round at a time.
     pub(super) read_spacing: Option<Duration>,
+    /// Whether the links to a quorum are measured, and are not far.
+    #[serde(default)]
+    pub(super) has_near_quorum: bool,
     /// See [`Input::WriteTime`](crate::Input::WriteTime).
     #[serde(default)]
     pub(super) write_time: Duration,
@@ -34,6 +37,7 @@ impl Proposer {
             timeout: slowest.timeout(),
             distance: slowest.distance(),
             read_spacing: quorum.filter(LinkMeasurement::is_far).map(|link| link.distance() / 12),
+            has_near_quorum: quorum.is_some_and(|link| !link.is_far()),
             ..self.timers
         };
     }
