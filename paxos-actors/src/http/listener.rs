@@ -15,7 +15,8 @@ use actix_web::dev::{
     AppConfig, Extensions, Service, ServiceFactory, ServiceRequest, ServiceResponse,
 };
 use paxos_net::internal::{HttpsCertificate, retry_while_in_use};
-use tokio::net::{TcpSocket, TcpStream};
+use socket2::{Domain, Socket, Type};
+use tokio::net::TcpStream;
 
 use super::connections::{HttpConnection, HttpConnections};
 use super::socket_owner::SocketOwner;
@@ -26,7 +27,7 @@ use crate::runtime::service::panics;
 const THREADS: usize = 2;
 
 /// Maximum number of connections that the system holds until the server accepts them.
-const BACKLOG: u32 = 1024;
+const BACKLOG: i32 = 1024;
 
 /// Time limit for a client to close its side of a connection.
 const DISCONNECT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -38,12 +39,15 @@ tokio::task_local! {
     static CONNECTION: HttpConnection;
 }
 
+/// The thread that watches a slow start calls this too, and has no runtime.
 pub(super) fn bind(address: SocketAddr) -> io::Result<TcpListener> {
     retry_while_in_use(|| {
-        let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
-        socket.set_reuseaddr(true)?;
-        socket.bind(address)?;
-        socket.listen(BACKLOG)?.into_std()
+        let socket = Socket::new(Domain::for_address(address), Type::STREAM, None)?;
+        socket.set_nonblocking(true)?;
+        socket.set_reuse_address(true)?;
+        socket.bind(&address.into())?;
+        socket.listen(BACKLOG)?;
+        Ok(socket.into())
     })
 }
 
@@ -146,8 +150,8 @@ mod tests {
 
     use super::*;
 
-    #[actix_rt::test]
-    async fn a_port_is_bound_once_its_old_socket_closes() {
+    #[test]
+    fn a_port_is_bound_once_its_old_socket_closes() {
         // No other test uses these ports, and the system assigns none of them.
         let mut ports = 9_000 + (std::process::id() % 900) as u16..10_000;
         let mut old = ports.find_map(|port| TcpListener::bind(("127.0.0.1", port)).ok()).unwrap();

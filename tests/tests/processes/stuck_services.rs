@@ -1,6 +1,7 @@
 //! What operators and callers see while a hook keeps failing, or a command does not return.
 
 use std::fs;
+use std::net::TcpStream;
 
 use paxos_tests::processes::cluster::path_text;
 use paxos_tests::processes::failing::{CORRECTED, FAILING};
@@ -78,6 +79,12 @@ fn a_command_that_never_returns_is_named_and_the_advice_leads_to_its_drop() {
         nodes.node(node).await_log(call);
     }
     assert!((1..=3).any(|node| nodes.node(node).log().contains("starting: a call into")));
+    for address in [1, 2, 3].map(|node| nodes.cluster.http_address(node)) {
+        until("a start that hangs serves HTTP", || TcpStream::connect(address).ok());
+        until("a probe names the call", || {
+            text_of(address, "/readyz").contains(call).then_some(())
+        });
+    }
     nodes.start_all(FAILING);
     nodes.await_serving();
     assert_eq!(nodes.value_at(1, "hang"), 0);
