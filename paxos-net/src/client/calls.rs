@@ -4,6 +4,7 @@
 //! every call, at the latest when the timeout in its request expires.
 
 use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -64,7 +65,7 @@ struct Attempts {
     observed: Observed,
     losses: Losses,
     /// The nodes whose types do not fit.
-    misfits: Vec<NodeId>,
+    misfits: BTreeSet<NodeId>,
 }
 
 impl Attempts {
@@ -255,14 +256,13 @@ impl Client {
         wire.types.conflict(self.types?, call)
     }
 
-    /// During an upgrade, another node may fit. Avoided nodes take turns, so the call has tried all
-    /// nodes that it can reach when it returns to one.
+    /// During an upgrade, another node may fit. So the call ends early only if it has tried all.
     fn on_misfit(&self, node: NodeId, conflict: String, attempts: &mut Attempts) -> Step {
         let error = ClientError::OtherTypes(conflict);
-        if attempts.misfits.contains(&node) {
+        attempts.misfits.insert(node);
+        if self.inner.nodes.callable().iter().all(|node| attempts.misfits.contains(node)) {
             return Step::Failed(error);
         }
-        attempts.misfits.push(node);
         self.inner.nodes.avoid(node);
         Step::Refused(error)
     }
