@@ -1,5 +1,7 @@
 //! Items that only the crates of this workspace need. They can change in any release.
 
+pub use paxos_core::internal::ContentHash;
+
 pub use crate::actors::log::queued_size;
 pub use crate::applier::failed_hook::HookOptions;
 pub use crate::applier::held::HeldEffects;

@@ -49,7 +49,7 @@ pub use crate::protocol::message::{
     AcceptedValue, ElectionMessage, Heartbeat, Promise, SnapshotMessage,
 };
 pub use crate::protocol::record::{PeerRun, Record, Recovered, Synced};
-pub use crate::protocol::results::{ResultPoint, ResultRecord, ResultTypes, SlotResult};
+pub use crate::protocol::results::{ResultPoint, ResultRecord, ResultTypes, SlotResult, StateHash};
 pub use crate::protocol::round_id::RoundId;
 pub use crate::protocol::routing::Lane;
 pub use crate::protocol::upkeep_message::{HistoryReport, UpkeepMessage};

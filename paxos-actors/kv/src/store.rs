@@ -159,16 +159,17 @@ impl<S: KvService> KvStore<S> {
         if result.is_err() {
             context.roll_back(savepoint);
         }
-        for KeyWrite { key, value, .. } in writes {
-            match value {
-                Some(value) => context.add_to_digest(&[&key, &value]),
-                None => context.add_to_digest(&[&key]),
+        for KeyWrite { key, value, content, .. } in writes {
+            match (value, content) {
+                (Some(value), Some(content)) => context.add_value_to_digest(&key, &value, content),
+                (Some(value), None) => context.add_to_digest(&[&key, &value]),
+                (None, _) => context.add_to_digest(&[&key]),
             }
         }
         Ok(result)
     }
 
-    fn count(&mut self, KeyWrite { key, value, replaced }: &KeyWrite) {
+    fn count(&mut self, KeyWrite { key, value, replaced, .. }: &KeyWrite) {
         let size = |value: &Option<Slice>| {
             CHANGE_BYTES + key.len() + value.as_ref().map_or(0, |value| value.len())
         };
@@ -351,7 +352,7 @@ impl<S: KvService> DiskStateMachine for KvStore<S> {
     fn import(&mut self, _version: u32, from: &mut dyn BufRead) -> io::Result<()> {
         while let Some((key, value)) = read_entry(from)? {
             let replaced = self.changes.insert(ChangedKey::new(key.clone()), Some(value.clone()));
-            self.count(&KeyWrite { key, value: Some(value), replaced });
+            self.count(&KeyWrite { key, value: Some(value), content: None, replaced });
             self.freeze_if_large()?;
         }
         Ok(())

@@ -3,6 +3,7 @@
 use std::ops::Deref;
 
 use fjall::Slice;
+use paxos_actors::internal::ContentHash;
 use paxos_actors::{Encoding, ServiceRefusal};
 use serde::Serialize;
 
@@ -24,6 +25,8 @@ pub struct KvTransaction {
 pub(crate) struct KeyWrite {
     pub(crate) key: Slice,
     pub(crate) value: Option<Slice>,
+    /// The hash of the value before its encoding, if the store has encoded it.
+    pub(crate) content: Option<ContentHash>,
     /// What the changes had for this key.
     pub(crate) replaced: Option<Option<Slice>>,
 }
@@ -65,7 +68,11 @@ impl KvTransaction {
         key: impl AsRef<[u8]>,
         value: &impl Serialize,
     ) -> Result<(), ServiceRefusal> {
-        self.put(key, Encoding::SelfDescribing.encode(value)?)
+        let bytes = Encoding::SelfDescribing.encode(value)?;
+        let content = ContentHash::of_named_fields(value)?;
+        self.put(key, bytes)?;
+        self.writes.last_mut().expect("a put adds a write").content = Some(content);
+        Ok(())
     }
 
     /// Removes a key, if it exists.
@@ -91,7 +98,7 @@ impl KvTransaction {
         let key = Slice::from(key);
         let changes = &mut self.reader.state.changes;
         let replaced = changes.insert(ChangedKey::new(key.clone()), value.clone());
-        self.writes.push(KeyWrite { key, value, replaced });
+        self.writes.push(KeyWrite { key, value, content: None, replaced });
     }
 }
 

@@ -23,7 +23,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use paxos_core::internal::{
-    Applied, AppliedSlots, DropStatus, HookWait, SnapshotSchedule, UpkeepInput,
+    Applied, AppliedSlots, DropStatus, HookWait, SnapshotSchedule, StateHash, UpkeepInput,
 };
 use paxos_core::{Effect, KeyLimits, Slot, Time, Value};
 
@@ -224,7 +224,7 @@ impl Applier {
     pub fn on_hashed(
         &mut self,
         next: Slot,
-        hash: Option<u64>,
+        hash: Option<StateHash>,
         host: &mut dyn ApplyHost,
     ) -> Result<(), ApplyError> {
         let Some(results) = &mut self.results else { return Ok(()) };

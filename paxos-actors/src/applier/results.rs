@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use paxos_core::internal::{ReplayCheck, ResultPoint, StateCopy};
+use paxos_core::internal::{ReplayCheck, ResultPoint, StateCopy, StateHash};
 use paxos_core::{Slot, Time};
 
 use super::LOG_TARGET;
 use super::host::{ApplyHost, ApplyOutput};
 use crate::log::results::ResultFiles;
-use crate::log::{Disk, DiskError, RetainedLog};
+use crate::log::{Disk, DiskError, RetainedLog, is_temporary};
 use crate::runtime::service::{AnyReplica, ApplyError, panics};
 
 /// A state is small if its encoding has at most this many bytes. Each point then has its hash.
@@ -52,6 +52,8 @@ pub(super) struct ResultKeeper {
     point_at: Option<Time>,
     /// The earliest time for a copy of the state.
     copy_at: Time,
+    /// The size of the last copy.
+    copy_bytes: usize,
 }
 
 impl ResultKeeper {
@@ -78,6 +80,7 @@ impl ResultKeeper {
             second: 0,
             point_at: None,
             copy_at: Time(0),
+            copy_bytes: 0,
         })
     }
 
@@ -151,7 +154,7 @@ impl ResultKeeper {
     pub(super) fn on_hashed(
         &mut self,
         next: Slot,
-        hash: Option<u64>,
+        hash: Option<StateHash>,
         host: &mut dyn ApplyHost,
     ) -> Result<(), DiskError> {
         if self.hashing.take_if(|end| *end == next).is_none() {
@@ -172,7 +175,8 @@ impl ResultKeeper {
         if !has_slots || !self.check.is_done() {
             return Ok(());
         }
-        self.open_point(replica.next()).state = hash_state(replica);
+        let may_fit = self.copy_bytes <= STATE_BYTES_AT_STOP;
+        self.open_point(replica.next()).state = may_fit.then(|| hash_state(replica)).flatten();
         self.write(self.unwritten.len(), host)?;
         if self.files.is_own() { self.files.sync() } else { Ok(()) }
     }
@@ -195,6 +199,7 @@ impl ResultKeeper {
             return None;
         }
         let copy = replica.copy_state(SMALL_STATE_BYTES);
+        self.copy_bytes = copy.as_ref().map_or(0, StateCopy::size);
         let excess = copy.as_ref().map_or(1, |copy| copy.size() / SMALL_STATE_BYTES);
         // An own `snapshot` can be far larger than what serde shows of the state. A pause that
         // grows with the size keeps the cost of the attempts constant.
@@ -202,12 +207,12 @@ impl ResultKeeper {
         copy.filter(|_| excess == 0)
     }
 
-    /// Writes the oldest points. On a full disk, they wait for the next attempt.
+    /// Writes the oldest points. Without space or descriptors, they wait for the next attempt.
     fn write(&mut self, count: usize, host: &mut dyn ApplyHost) -> Result<(), DiskError> {
         // A stalled disk is no fault of the service.
         host.end_call();
         match self.files.write(&self.unwritten[..count]) {
-            Err(error) if error.is_no_space() => return Ok(()),
+            Err(error) if error.is_no_space() || is_temporary(&error) => return Ok(()),
             written => written?,
         }
         host.send(ApplyOutput::Results(self.unwritten.drain(..count).collect()));
@@ -216,12 +221,13 @@ impl ResultKeeper {
 }
 
 /// The hash of the present state, unless it is too large for a point at a stop.
-pub(crate) fn hash_state(replica: &mut dyn AnyReplica) -> Option<u64> {
-    hash_copy(&replica.copy_state(STATE_BYTES_AT_STOP)?)
+pub(crate) fn hash_state(replica: &mut dyn AnyReplica) -> Option<StateHash> {
+    let copy = replica.copy_state(STATE_BYTES_AT_STOP);
+    hash_copy(&copy.filter(|copy| copy.size() <= STATE_BYTES_AT_STOP)?)
 }
 
 /// The hash for [`Applier::on_hashed`](super::Applier::on_hashed).
-pub fn hash_copy(copy: &StateCopy) -> Option<u64> {
+pub fn hash_copy(copy: &StateCopy) -> Option<StateHash> {
     // A state that the service cannot decode raises an alarm at its next snapshot.
     panics::catch(|| copy.hash()).ok().flatten()
 }

@@ -60,7 +60,7 @@ impl ResultFiles {
 
     /// Appends points, without a sync. The first ones of a run replace the files, durably.
     ///
-    /// After a lack of space, the call can be repeated.
+    /// After an error, the call can be repeated.
     pub(crate) fn write(&mut self, points: &[ResultPoint]) -> Result<(), DiskError> {
         let Some(first) = points.first().map(|point| point.first) else { return Ok(()) };
         let frames = points.iter().flat_map(|point| frame(&ResultRecord::Point(point.clone())));
@@ -123,7 +123,7 @@ mod tests {
     use crate::log::memory::MemoryDisk;
 
     fn point(first: u64) -> ResultPoint {
-        ResultPoint { first: Slot(first), slots: Vec::new(), state: Some(u64::MAX - first) }
+        ResultPoint { first: Slot(first), slots: Vec::new(), state: Some(Default::default()) }
     }
 
     proptest! {

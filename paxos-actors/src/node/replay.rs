@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use paxos_core::internal::{
-    ClusterId, LoggedVerdicts, ReplayCheck, ResultRecord, drops_in_snapshot, original_snapshot,
-    original_value,
+    ChangedResults, ClusterId, LoggedVerdicts, ReplayCheck, ResultRecord, drops_in_snapshot,
+    original_snapshot, original_value,
 };
 use paxos_core::{Configurations, Slot, StateMachine, Value};
 use tempfile::TempDir;
@@ -44,6 +44,12 @@ pub struct LogReplay {
 pub struct LogReplayError {
     message: String,
     exit_code: u8,
+}
+
+impl From<ChangedResults> for LogReplayError {
+    fn from(changed: ChangedResults) -> Self {
+        LogReplayError { message: changed.to_string(), exit_code: 78 }
+    }
 }
 
 impl LogReplayError {
@@ -121,9 +127,7 @@ impl LogReplay {
             return Err(failed(error));
         }
         let result = self.replica.slot_result();
-        self.check
-            .on_slot(slot, result, || hash_state(&mut *self.replica))
-            .map_err(|changed| LogReplayError { message: changed.to_string(), exit_code: 78 })?;
+        self.check.on_slot(slot, result, || hash_state(&mut *self.replica))?;
         let Some(database) = self.replica.database() else { return Ok(()) };
         self.commit_in = self.commit_in.saturating_sub(value.size().max(1));
         if self.commit_in == 0 || database.usable().is_ok_and(|database| database.wants_commit()) {
@@ -135,8 +139,9 @@ impl LogReplay {
     /// Writes a snapshot into a folder that has none, and returns its file.
     ///
     /// # Errors
-    /// If the state cannot be encoded, exported or written.
+    /// If the results differ from the first ones, or the state cannot be encoded or written.
     pub fn save(mut self, folder: &Path) -> Result<PathBuf, LogReplayError> {
+        self.check.finish()?;
         let end = self.next_slot();
         let version = self.version();
         let disk = Box::new(Directory::new(folder));

@@ -8,7 +8,8 @@ use actix::Message as ActixMessage;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use paxos_core::internal::{
-    CommandPlace, DropMessage, Origin, Outcome, PeerRun, StateCopy, SurveyAnswer, SurveyRound,
+    CommandPlace, DropMessage, Origin, Outcome, PeerRun, StateCopy, StateHash, SurveyAnswer,
+    SurveyRound,
 };
 use paxos_core::{
     Effect, Message, NodeId, Persist, Position, Rejection, Slot, Status, Time, TopicFilter, Value,
@@ -78,7 +79,7 @@ pub enum ApplyInput {
         /// The first slot that the state has not applied.
         next: Slot,
         /// `None` if the service cannot decode the state.
-        hash: Option<u64>,
+        hash: Option<StateHash>,
     },
     /// The node shuts down.
     Shutdown,

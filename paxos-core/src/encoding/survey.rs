@@ -79,7 +79,11 @@ impl ContentHash {
 
     /// Like [`ContentHash::of_value`], but a field counts by its name, and not at all while it is
     /// empty. So a type can gain a field, and its values keep their hashes.
-    pub(crate) fn of_named_fields<T: Serialize>(value: &T) -> Result<Self, EncodingError> {
+    ///
+    /// # Errors
+    /// If the value cannot be serialized.
+    #[doc(hidden)]
+    pub fn of_named_fields<T: Serialize>(value: &T) -> Result<Self, EncodingError> {
         let walk = Walk::<true>::new::<T>(Encoding::SelfDescribing, usize::MAX);
         Ok(Walk { names_fields: true, ..walk }.through(value)?.hash)
     }
@@ -245,7 +249,9 @@ impl<const HASHES: bool> Walk<HASHES> {
         }
         self.somes = 0;
         let before = std::mem::take(&mut self.survey.hash);
-        Ok(Collection { walk: self, is_ordered, before, elements: ContentHash::default() })
+        let has_fields = self.names_fields && length.is_none();
+        let elements = ContentHash::default();
+        Ok(Collection { walk: self, is_ordered, has_fields, before, elements })
     }
 }
 
@@ -419,6 +425,8 @@ impl<'a, const HASHES: bool> Serializer for &'a mut Walk<HASHES> {
 struct Collection<'a, const HASHES: bool> {
     walk: &'a mut Walk<HASHES>,
     is_ordered: bool,
+    /// For a map: whether its entries are named fields, as those of a struct with `flatten` are.
+    has_fields: bool,
     before: ContentHash,
     elements: ContentHash,
 }
@@ -426,6 +434,12 @@ struct Collection<'a, const HASHES: bool> {
 impl<const HASHES: bool> Collection<'_, HASHES> {
     fn end_element<T: Serialize + ?Sized>(&mut self, last_part: &T) -> Result<(), Stop> {
         self.walk.descend(last_part)?;
+        self.add_element();
+        Ok(())
+    }
+
+    #[inline]
+    fn add_element(&mut self) {
         self.walk.count_structure();
         if HASHES {
             // After one multiplication, the sums of small numbers could still be equal.
@@ -434,7 +448,6 @@ impl<const HASHES: bool> Collection<'_, HASHES> {
             let exact = if self.is_ordered { self.elements.then(element).exact } else { sum.exact };
             self.elements = ContentHash { exact, ..sum };
         }
-        Ok(())
     }
 
     fn finish(self) -> Result<(), Stop> {
@@ -468,7 +481,14 @@ impl<const HASHES: bool> ser::SerializeMap for Collection<'_, HASHES> {
     }
 
     fn serialize_value<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), Stop> {
-        self.end_element(value)
+        let content = self.walk.survey.content;
+        self.walk.descend(value)?;
+        if HASHES && self.has_fields && self.walk.survey.content == content {
+            self.walk.survey.hash = ContentHash::default();
+        } else {
+            self.add_element();
+        }
+        Ok(())
     }
 
     fn end(self) -> Result<(), Stop> {

@@ -96,7 +96,7 @@ fn the_compact_encoding_names_an_unsupported_type_and_the_remedy() {
         let bytes = Encoding::Compact.encode(&vec![value]);
         let error =
             bytes.and_then(|bytes| Encoding::decode::<Vec<T>>(&bytes)).err().unwrap().to_string();
-        assert!(error.contains(name) && error.contains("Encoding::SelfDescribing;"), "{error}");
+        assert!(error.contains(name) && error.contains("Encoding::SelfDescribing"), "{error}");
     }
     check(json!(1), "in `serde_json::value::Value`");
     check(Job { note: None }, "`note` of `Job`");

@@ -111,18 +111,18 @@ mod tests {
 
     #[test]
     fn the_log_for_version_3_has_the_hash_of_the_cluster_and_converts_back() {
-        for first in FrameworkVersion::readable() {
-            let log = [switch_to(first), switch_to(FrameworkVersion::LATEST), command()];
+        for first in FrameworkVersion::readable().filter(|first| *first <= FrameworkVersion::V4) {
+            let log = [switch_to(first), switch_to(FrameworkVersion::V4), command()];
             let convert = |value| hashed_form(value).into_owned();
             let cluster = replay(&log);
             let backup = replay(&log.each_ref().map(convert));
-            assert_eq!(cluster.framework_version(), FrameworkVersion::LATEST);
+            assert_eq!(cluster.framework_version(), FrameworkVersion::V4);
             assert_eq!(backup.framework_version(), FrameworkVersion::V3);
             assert_eq!(backup.log_digest(), cluster.log_digest());
 
             let original = |value| original_value(&convert(value)).into_owned();
             assert_eq!(log.each_ref().map(original), log);
-            assert_eq!(cluster.machine().0, [FrameworkVersion::LATEST]);
+            assert_eq!(cluster.machine().0, [FrameworkVersion::V4]);
         }
     }
 

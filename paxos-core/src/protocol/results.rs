@@ -21,6 +21,8 @@ pub enum ResultRecord {
 /// What decides whether the hashes of two programs can be compared.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ResultTypes {
+    /// The `VERSION` of the service.
+    pub(crate) version: u32,
     pub(crate) state: TypeLayout,
     pub(crate) slots: SlotEvidence,
 }
@@ -42,7 +44,19 @@ pub struct ResultPoint {
     /// One result for each slot.
     pub slots: Vec<SlotResult>,
     /// The hash of the state after the last slot; `None` if the state is not small.
-    pub state: Option<u64>,
+    pub state: Option<StateHash>,
+}
+
+/// The hashes of one state.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StateHash {
+    /// Of its snapshot. The order of a `HashMap` or a new field changes it.
+    pub(crate) bytes: u64,
+    /// Of what serde shows of the decoded snapshot.
+    pub(crate) content: u64,
+    /// Whether the service has its own `restore`. Serde may then show only a part of the state, or
+    /// converted values.
+    pub(crate) has_own_form: bool,
 }
 
 /// The result of one slot.

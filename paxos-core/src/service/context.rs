@@ -10,6 +10,7 @@ use twox_hash::XxHash3_64;
 use crate::base::ids::{SessionId, Slot, Time};
 use crate::base::seed::{RandomStream, Seed};
 use crate::base::version::FrameworkVersion;
+use crate::encoding::survey::ContentHash;
 use crate::encoding::{Encoding, marks};
 use crate::service::access::AccessContext;
 use crate::service::events::{Event, Position};
@@ -41,6 +42,8 @@ pub struct Context<'a> {
     pub(crate) first_number: u64,
     /// The sum of the hashes of [`Context::add_to_digest`].
     pub(crate) digest: u64,
+    /// The same sum for a later replay, with the contents of encoded values instead of their bytes.
+    pub(crate) writes: u64,
     /// The random bytes that the call has not drawn yet.
     pub(crate) random: Option<RandomStream>,
 }
@@ -51,11 +54,12 @@ pub struct Context<'a> {
 #[non_exhaustive]
 pub struct NoSeed;
 
-/// The events, the digest and the random bytes of a context at one moment: see [`Context::roll_back`].
+/// The events, the digest and the random bytes of a context, for [`Context::roll_back`].
 #[derive(Clone, Copy, Debug)]
 pub struct ContextSavepoint {
     events: usize,
     digest: u64,
+    writes: u64,
     random: Option<RandomStream>,
 }
 
@@ -99,6 +103,7 @@ impl<'a> Context<'a> {
             date: None,
             first_number: 1,
             digest: 0,
+            writes: 0,
             random: None,
         }
     }
@@ -204,13 +209,23 @@ impl<'a> Context<'a> {
     /// replies. The order of the changes within a call does not matter. A program must not add
     /// more or less than other programs do in the same [version](Self::version).
     pub fn add_to_digest(&mut self, parts: &[&[u8]]) {
-        let hash = parts.iter().fold(0, |hash, part| XxHash3_64::oneshot_with_seed(hash, part));
+        let hash = hash_parts(parts);
         self.digest = self.digest.wrapping_add(hash);
+        self.writes = self.writes.wrapping_add(hash);
+    }
+
+    /// Like [`add_to_digest`](Self::add_to_digest), for a key and an encoded value. A replay
+    /// compares `content`, which a new empty field does not change.
+    #[doc(hidden)]
+    pub fn add_value_to_digest(&mut self, key: &[u8], value: &[u8], content: ContentHash) {
+        self.digest = self.digest.wrapping_add(hash_parts(&[key, value]));
+        self.writes = self.writes.wrapping_add(XxHash3_64::oneshot_with_seed(content.exact, key));
     }
 
     /// The present events, digest and position in the random bytes.
     pub fn savepoint(&self) -> ContextSavepoint {
-        ContextSavepoint { events: self.events.len(), digest: self.digest, random: self.random }
+        let Context { digest, writes, random, .. } = *self;
+        ContextSavepoint { events: self.events.len(), digest, writes, random }
     }
 
     /// Removes what was published or added to the digest since a savepoint of this context. The
@@ -218,6 +233,7 @@ impl<'a> Context<'a> {
     pub fn roll_back(&mut self, to: ContextSavepoint) {
         self.events.truncate(to.events);
         self.digest = to.digest;
+        self.writes = to.writes;
         self.random = to.random;
     }
 
@@ -261,4 +277,8 @@ impl SavedContext {
             ..context
         })
     }
+}
+
+fn hash_parts(parts: &[&[u8]]) -> u64 {
+    parts.iter().fold(0, |hash, part| XxHash3_64::oneshot_with_seed(hash, part))
 }

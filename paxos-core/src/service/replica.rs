@@ -95,7 +95,7 @@ pub struct Replica<S> {
     compact: CompactData,
     /// The sum of the hashes of all replies and digests that this instance has computed.
     replies: ContentHash,
-    /// The part of that sum that comes from [`Context::add_to_digest`].
+    /// A sum over the calls of [`Context::add_to_digest`] alone.
     writes: u64,
     /// The sum that [`Replica::slot_result`] uses, before the last slot.
     sum_before_slot: u64,
@@ -559,9 +559,10 @@ impl<S: StateMachine> Replica<S> {
 
     fn add_digest(&mut self, context: &Context<'_>) {
         if context.digest != 0 {
-            let hash = ContentHash::of(context.digest).then(place(context));
-            self.replies = self.replies.plus(hash);
-            self.writes = self.writes.wrapping_add(hash.exact);
+            let place = place(context);
+            self.replies = self.replies.plus(ContentHash::of(context.digest).then(place));
+            let writes = ContentHash::of(context.writes).then(place);
+            self.writes = self.writes.wrapping_add(writes.exact);
         }
     }
 

@@ -409,7 +409,8 @@ impl Upkeep {
         if let Some(question) = self.upgrader.ask(readings.now, &self.members) {
             out.extend(self.peers().map(|peer| UpkeepEffect::Send(peer, question.clone())));
         }
-        if self.proposes_under(readings).is_some() {
+        // The first batch of a new cluster calls a hook, which needs the seed of the announcement.
+        if self.proposes_under(readings).is_some() && !self.awaits_dates(readings.now) {
             let due = self.upgrader.propose(readings.now, &self.members);
             out.extend(due.map(|message| with_ticket(message, Duty::Framework)));
         }
@@ -424,7 +425,8 @@ impl Upkeep {
         let is_due = self.first_batch_at.take_if(|at| *at <= readings.now).is_some();
         if is_due && self.leads_under().is_some() && self.status.first_batch.is_none() {
             self.first_batch_at = Some(readings.now.after(FIRST_BATCH_TIMEOUT));
-            if !readings.is_log_full && !self.status.drops.awaits_slot() && !self.is_forming() {
+            let waits = self.status.drops.awaits_slot() || self.awaits_dates(readings.now);
+            if !readings.is_log_full && !waits && !self.is_forming() {
                 out.push(UpkeepEffect::Local(Duty::FirstBatch.propose(Bytes::new())));
             }
         }

@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use crate::base::ids::Slot;
-use crate::protocol::results::{ResultPoint, ResultRecord, ResultTypes, SlotEvidence, SlotResult};
+use crate::protocol::results::{
+    ResultPoint, ResultRecord, ResultTypes, SlotEvidence, SlotResult, StateHash,
+};
 
 /// Refuses a replay that reaches other results, at the start of a node and in a restore.
 ///
@@ -27,6 +29,8 @@ pub struct ReplayCheck {
     unconfirmed: Slot,
     /// The first of those slots in which the replies or writes differ.
     suspect: Option<Slot>,
+    /// Whether the replay has reached an agreeing state.
+    has_agreed: bool,
 }
 
 /// The evidence that a replay has reached other results. It prints as the text of the refusal.
@@ -41,6 +45,7 @@ pub struct ChangedResults {
 struct Comparable {
     slots: bool,
     state: bool,
+    has_same_version: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -52,8 +57,23 @@ struct ExpectedPoint {
 
 #[derive(Clone, Copy, Debug)]
 struct ExpectedState {
-    hash: u64,
-    is_comparable: bool,
+    hash: StateHash,
+    comparable: Comparable,
+}
+
+impl ExpectedState {
+    /// Whether this is the same state; `None` if the hashes prove neither.
+    fn agrees_with(self, found: StateHash) -> Option<bool> {
+        let ExpectedState { hash, comparable } = self;
+        let has_own_form = hash.has_own_form || found.has_own_form;
+        if hash.bytes == found.bytes {
+            Some(true)
+        } else if hash.content == found.content {
+            (!has_own_form).then_some(true)
+        } else {
+            (comparable.state && (comparable.has_same_version || !has_own_form)).then_some(false)
+        }
+    }
 }
 
 impl ReplayCheck {
@@ -66,6 +86,7 @@ impl ReplayCheck {
             states: BTreeMap::new(),
             unconfirmed: next,
             suspect: None,
+            has_agreed: false,
         }
     }
 
@@ -80,13 +101,13 @@ impl ReplayCheck {
                     (old, own) => old == own,
                 };
                 let state = types.state.has_same_fields(&self.own.state);
-                self.comparable = Comparable { slots, state };
+                let has_same_version = types.version == self.own.version;
+                self.comparable = Comparable { slots, state, has_same_version };
             }
             ResultRecord::Point(point) if point.end() > next => {
                 let end = point.end();
                 if let Some(hash) = point.state {
-                    let is_comparable = self.comparable.state;
-                    self.states.insert(end, ExpectedState { hash, is_comparable });
+                    self.states.insert(end, ExpectedState { hash, comparable: self.comparable });
                 }
                 if !point.slots.is_empty() {
                     let is_comparable = self.comparable.slots;
@@ -127,7 +148,7 @@ impl ReplayCheck {
         &mut self,
         slot: Slot,
         result: SlotResult,
-        hash_state: impl FnOnce() -> Option<u64>,
+        hash_state: impl FnOnce() -> Option<StateHash>,
     ) -> Result<(), ChangedResults> {
         let next = slot.next();
         if let Some(point) = self.points.first_entry() {
@@ -148,28 +169,37 @@ impl ReplayCheck {
             }
         }
         if let Some(expected) = self.states.remove(&next) {
-            match hash_state() {
-                Some(hash) if hash == expected.hash => {
+            match hash_state().and_then(|hash| expected.agrees_with(hash)) {
+                Some(true) => {
+                    self.has_agreed = true;
                     self.unconfirmed = next;
                     self.suspect = None;
                 }
-                Some(_) if expected.is_comparable => {
+                Some(false) => {
                     let first = self.unconfirmed;
                     return Err(ChangedResults { subject: "state", first, last: slot });
                 }
-                _ => {}
+                None => {}
             }
         }
-        match self.suspect {
-            Some(first) if self.states.is_empty() => {
-                let subject = match self.own.slots {
-                    SlotEvidence::Replies(_) => "replies",
-                    SlotEvidence::Writes(_) => "writes",
-                };
-                Err(ChangedResults { subject, first, last: first })
-            }
-            _ => Ok(()),
-        }
+        if self.states.is_empty() { self.judge_slots() } else { Ok(()) }
+    }
+
+    /// The replay has ended, perhaps before a recorded state. After an agreeing state, only the
+    /// slots of one second can be open, and other replies there are probably reworded.
+    ///
+    /// # Errors
+    /// If the results have changed.
+    pub fn finish(&self) -> Result<(), ChangedResults> {
+        if self.has_agreed { Ok(()) } else { self.judge_slots() }
+    }
+
+    fn judge_slots(&self) -> Result<(), ChangedResults> {
+        let subject = match self.own.slots {
+            SlotEvidence::Replies(_) => "replies",
+            SlotEvidence::Writes(_) => "writes",
+        };
+        self.suspect.map_or(Ok(()), |first| Err(ChangedResults { subject, first, last: first }))
     }
 }
 

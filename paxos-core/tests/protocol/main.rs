@@ -28,6 +28,7 @@ mod rejoins;
 mod released;
 #[path = "../support/repetitions.rs"]
 mod repetitions;
+mod replay_check;
 mod scenarios;
 mod single_decree;
 mod slow_disks;

@@ -134,8 +134,7 @@ fn a_leader_that_is_ahead_waits_for_the_date_of_a_peer() {
         leader.now = Time(0).after(waited);
         effects.extend(leader.handle(UpkeepInput::Timeout));
         assert!(!serves(&effects));
-        leader.commit(&effects, MS);
-        assert_eq!(leader.replica.date(), None);
+        assert_eq!(proposals(&effects), [], "no hook may run before the first seed");
         let effects = leader.hear_date(2, EARLIER_DATE);
         assert!(serves(&effects), "{effects:?}");
         leader.commit(&effects, MS);

@@ -26,7 +26,7 @@ fn restore(store: &str, edit: &str, source: &Path, options: &[&str]) -> CommandO
 /// Runs a command that the edit of the error changes, and one that the fee changes.
 fn run_commands(nodes: &FailingCluster) {
     nodes.counter(&["incr", "ada", "--by", "100"]).assert_ok();
-    nodes.counter(&["set", "ada", "1", "--if", "7"]).assert_failed(1);
+    nodes.counter(&["set", "ada", "1", "--if-value", "7"]).assert_failed(1);
     nodes.counter(&["incr", "ada", "--by", "5"]).assert_ok();
 }
 

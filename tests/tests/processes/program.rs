@@ -187,7 +187,7 @@ fn dev_accepts_an_edit_and_says_that_serve_would_not() {
     dev.signal(Signal::INT);
     dev.wait().assert_ok();
     let dev = cluster.start(&[("FAILS", "fee")]);
-    assert_eq!(cluster.increment("hits").assert_ok(), r#"{"Ok":2}"#);
+    assert_eq!(cluster.increment("hits").assert_ok(), r#"{"Ok":0}"#, "both have paid the fee");
     until("it warns", || dev.stderr().contains("--allow-differences").then_some(()));
 }
 

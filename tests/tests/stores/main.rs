@@ -10,6 +10,7 @@ mod http_client;
 mod keys;
 mod kit;
 mod long_calls;
+mod new_fields;
 mod nodes;
 mod random_sql;
 mod sql_catalog;

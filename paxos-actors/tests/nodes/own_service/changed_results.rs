@@ -3,10 +3,11 @@
 use std::collections::HashMap;
 use std::fs;
 
+use paxos_actors::service::RestoreError;
 use paxos_actors::{Context, Encoding, NodeId, StateMachine};
 use paxos_net::Symptom;
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 
 use super::fixtures::{Cluster, assert_says};
 
@@ -23,8 +24,12 @@ struct Bank<const EDIT: u8, Notes = NoNotes> {
     archive: String,
     notes: Notes,
     /// Decoding resets it, so it depends on the last start.
-    #[serde(skip_deserializing)]
+    #[serde(deserialize_with = "reset")]
     calls: u64,
+}
+
+fn reset<'de, D: Deserializer<'de>>(from: D) -> Result<u64, D::Error> {
+    u64::deserialize(from).map(|_| 1)
 }
 
 #[derive(Default, Serialize, Deserialize)]
@@ -154,4 +159,87 @@ async fn a_damaged_file_checks_nothing() {
     bytes[9] ^= 1;
     fs::write(file, bytes).unwrap();
     assert_eq!(balance_after_start::<Bank<HAS_FEE>>(&mut cluster).await, 95);
+}
+
+#[derive(Default, Serialize, Deserialize)]
+struct Flat<Notes> {
+    id: u8,
+    #[serde(flatten)]
+    notes: Notes,
+}
+
+#[actix_rt::test]
+async fn a_new_empty_field_within_flatten_needs_no_step() {
+    let mut cluster = Cluster::started::<Bank<ORIGINAL, Flat<NoNotes>>>(1).await;
+    let deposit = Command::Add("ada".to_owned(), 100);
+    cluster.run::<Bank<ORIGINAL, Flat<NoNotes>>>(1, deposit).await.unwrap();
+    cluster.stop(1).await;
+    assert_eq!(balance_after_start::<Bank<IS_REWORDED, Flat<NewNotes>>>(&mut cluster).await, 100);
+}
+
+/// A sum with an own form. Version 2 keeps it in cents, and only `VISIBLE` shows it to serde.
+#[derive(Default, Serialize, Deserialize)]
+struct Sum<const VERSION: u32, const FEE: u64, const VISIBLE: bool> {
+    shown: u64,
+    #[serde(skip)]
+    sum: u64,
+}
+
+impl<const VERSION: u32, const FEE: u64, const VISIBLE: bool> Sum<VERSION, FEE, VISIBLE> {
+    const UNIT: u64 = if VERSION == 1 { 1 } else { 100 };
+
+    fn of_euros(euros: u64) -> Self {
+        let sum = euros * Self::UNIT;
+        Sum { shown: sum * u64::from(VISIBLE), sum }
+    }
+}
+
+impl<const VERSION: u32, const FEE: u64, const VISIBLE: bool> StateMachine
+    for Sum<VERSION, FEE, VISIBLE>
+{
+    const NAME: &'static str = "sum";
+    const ENCODING: Encoding = Encoding::Compact;
+    const VERSION: u32 = VERSION;
+    type Command = u64;
+    type Reply = i64;
+    type Query = String;
+    type Answer = i64;
+
+    fn apply(&mut self, _: &mut Context<'_>, euros: u64) -> i64 {
+        *self = Self::of_euros(self.sum / Self::UNIT + euros - FEE);
+        self.query(String::new())
+    }
+
+    fn query(&self, _: String) -> i64 {
+        (self.sum / Self::UNIT) as i64
+    }
+
+    fn snapshot(&self, _: u32) -> Vec<u8> {
+        (self.sum / Self::UNIT).to_le_bytes().into()
+    }
+
+    fn restore(bytes: &[u8], _: u32) -> Result<Self, RestoreError> {
+        Ok(Self::of_euros(u64::from_le_bytes(bytes.try_into().unwrap())))
+    }
+}
+
+async fn stopped_sum<const VISIBLE: bool>() -> Cluster {
+    let mut cluster = Cluster::started::<Sum<1, 0, VISIBLE>>(1).await;
+    assert_eq!(cluster.run::<Sum<1, 0, VISIBLE>>(1, 100).await, 100);
+    cluster.stop(1).await;
+    cluster
+}
+
+#[actix_rt::test]
+async fn an_own_form_may_convert_values_in_a_new_version() {
+    let mut cluster = stopped_sum::<true>().await;
+    assert_says(cluster.refusal::<Sum<1, 5, true>>(1).await, &["changes the state"]);
+    assert_eq!(balance_after_start::<Sum<2, 0, true>>(&mut cluster).await, 100);
+}
+
+#[actix_rt::test]
+async fn a_state_that_serde_does_not_see_confirms_no_edit() {
+    let mut cluster = stopped_sum::<false>().await;
+    assert_says(cluster.refusal::<Sum<1, 5, false>>(1).await, &["changes the replies"]);
+    assert_eq!(balance_after_start::<Sum<1, 0, false>>(&mut cluster).await, 100);
 }

@@ -68,13 +68,13 @@ fn no_two_calls_get_the_same_bytes_and_old_slots_get_none() {
     };
     driver.operate(vec![command("a"), command("b")]);
     driver.restart();
+    for replica in driver.restarted_as::<Tokens>() {
+        assert_eq!(replica.machine().0, driver.replica.machine().0);
+    }
     driver.upgrade();
     let tokens = &driver.replica.machine().0;
     assert!(tokens.len() >= 10, "{tokens:?}");
     assert_eq!(BTreeSet::from_iter(tokens).len(), tokens.len());
-    for replica in driver.restarted_as::<Tokens>() {
-        assert_eq!(&replica.machine().0, tokens);
-    }
 }
 
 #[actix_rt::test]

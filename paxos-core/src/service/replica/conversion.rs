@@ -14,6 +14,7 @@ pub fn change_service<Old: StateMachine, New: StateMachine>(
     for to in old.version_in(old.next) + 1..=Old::VERSION {
         let mut context = old.context(old.next, "", &mut events);
         context.version = to;
+        context.random = old.random_stream(old.next, u32::MAX - to);
         old.machine.on_upgrade(&mut context, to);
     }
     let membership = old.configurations.newest().1.clone().with_service(New::NAME, New::VERSION);

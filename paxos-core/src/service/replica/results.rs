@@ -1,10 +1,13 @@
 //! Hashes the results of a replica, so that a later replay can be compared with them.
 
+use twox_hash::XxHash3_64;
+
 use super::Replica;
 use crate::base::ids::Slot;
 use crate::encoding::layout::TypeLayout;
 use crate::encoding::survey::{ContentHash, Survey};
-use crate::protocol::results::{ResultTypes, SlotEvidence, SlotResult};
+use crate::protocol::results::{ResultTypes, SlotEvidence, SlotResult, StateHash};
+use crate::service::default_methods;
 use crate::service::state_machine::StateMachine;
 use crate::service::state_stream::depth_max;
 
@@ -15,7 +18,7 @@ pub struct StateCopy {
     pub next: Slot,
     version: u32,
     bytes: Vec<u8>,
-    hash: fn(&[u8], u32) -> Option<u64>,
+    hash: fn(&StateCopy) -> Option<StateHash>,
 }
 
 impl StateCopy {
@@ -28,8 +31,18 @@ impl StateCopy {
     ///
     /// A replay begins with a decoded snapshot. A type may change when it is decoded, for example
     /// by resetting a counter, so only decoded states can be compared.
-    pub fn hash(&self) -> Option<u64> {
-        (self.hash)(&self.bytes, self.version)
+    pub fn hash(&self) -> Option<StateHash> {
+        (self.hash)(self)
+    }
+
+    fn hash_as<S: StateMachine>(&self) -> Option<StateHash> {
+        let restore = || S::restore(&self.bytes, self.version);
+        let (decoded, default_layout) = default_methods::observe(&self.bytes, restore);
+        Some(StateHash {
+            bytes: XxHash3_64::oneshot(&self.bytes),
+            content: ContentHash::of_named_fields(&decoded.ok()?).ok()?.unordered,
+            has_own_form: default_layout.is_none(),
+        })
     }
 }
 
@@ -41,7 +54,7 @@ impl<S: StateMachine> Replica<S> {
         } else {
             SlotEvidence::Replies(TypeLayout::of::<S::Reply>())
         };
-        ResultTypes { state: TypeLayout::of::<S>(), slots }
+        ResultTypes { version: S::VERSION, state: TypeLayout::of::<S>(), slots }
     }
 
     /// The result of the slot that was applied last.
@@ -59,11 +72,8 @@ impl<S: StateMachine> Replica<S> {
             return None;
         }
         let version = self.version_in(self.next);
-        let hash = |bytes: &[u8], version| {
-            let copy = S::restore(bytes, version).ok()?;
-            Some(ContentHash::of_named_fields(&copy).ok()?.unordered)
-        };
-        Some(StateCopy { next: self.next, version, bytes: self.machine.snapshot(version), hash })
+        let bytes = self.machine.snapshot(version);
+        Some(StateCopy { next: self.next, version, bytes, hash: StateCopy::hash_as::<S> })
     }
 
     pub(super) fn result_sum(&self) -> u64 {

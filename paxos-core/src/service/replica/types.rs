@@ -207,5 +207,5 @@ fn conflict(old: &ServiceTypes, new: &ServiceTypes) -> Option<String> {
     }
 }
 
-pub(super) const LACKS_ENCODING: &str = "the cluster has self-describing data. Write \
-    `const ENCODING: Encoding = Encoding::SelfDescribing;` in the service";
+pub(super) const LACKS_ENCODING: &str = "the cluster has self-describing data. Give the service \
+    `ENCODING = Encoding::SelfDescribing`";

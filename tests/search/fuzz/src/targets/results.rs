@@ -25,7 +25,7 @@ pub(super) fn check(input: &[u8]) -> bool {
     let mut replica = new_replica();
     for slot in (1..5).map(Slot) {
         replica.apply(slot, &Value::Noop).expect("every program applies this");
-        if check.on_slot(slot, replica.slot_result(), || Some(7)).is_err() {
+        if check.on_slot(slot, replica.slot_result(), || Some(Default::default())).is_err() {
             break;
         }
     }
@@ -34,7 +34,8 @@ pub(super) fn check(input: &[u8]) -> bool {
 
 pub(super) fn seeds() -> Vec<Vec<u8>> {
     let slots = vec![new_replica().slot_result(); 2];
-    let point = ResultRecord::Point(ResultPoint { first: Slot::FIRST, slots, state: Some(7) });
+    let state = Some(Default::default());
+    let point = ResultRecord::Point(ResultPoint { first: Slot::FIRST, slots, state });
     let types = ResultRecord::Types(Replica::<CounterService>::result_types());
     [point, types].map(|record| super::Codec::Binary.encode(&record)).into()
 }
