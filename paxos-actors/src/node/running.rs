@@ -219,12 +219,14 @@ impl RunningNode {
         if let Some(client) = client {
             client.close().await;
         }
+        let port_released = listener.endpoint.port_released();
         if actors.router.stop.is_aborted() {
             listener.endpoint.close_at_once().await;
         } else {
             listener.endpoint.close().await;
         }
         stop_actors(&actors.router).await;
+        port_released.await;
         if let Some(thread) = actors.thread.take() {
             thread.stop();
             // Joining would block this thread, on which other nodes may run. A panic of the state

@@ -10,7 +10,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::Client;
 use super::error::NoResponse;
-use super::wire::Greeting;
+use super::type_check::Greeting;
 use crate::endpoint::Endpoint;
 use crate::endpoint::state::counts::EndpointReport;
 use crate::endpoint::state::service::{Caller, Replies};

@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use paxos_core::internal::{Replica, ServiceTypes};
 use paxos_core::{Encoding, StateMachine};
 
-use crate::wire::protocol::Call;
+use crate::wire::protocol::{Call, ClientWelcome};
 
 /// The types with which a client encodes its calls.
 #[derive(Clone, Copy)]
@@ -18,9 +18,16 @@ pub(super) struct ClientTypes {
     trace: fn() -> ServiceTypes,
 }
 
+/// What a node sends before its first response.
+pub(super) struct Greeting {
+    pub(super) welcome: ClientWelcome,
+    /// `None` if the node has an earlier release.
+    pub(super) types: Option<ServiceTypes>,
+}
+
 /// The types of one node, and how they fit those of the clients that share its connection.
 pub(super) struct NodeTypes {
-    /// `None` if the node has release 0.5.0, which sends none.
+    /// `None` if the node has sent none.
     types: Option<ServiceTypes>,
     compared: Mutex<Vec<Conflicts>>,
 }

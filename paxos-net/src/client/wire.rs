@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use paxos_core::internal::{ClusterId, LinkMeasurement, Outcome, ServiceTypes};
+use paxos_core::internal::{ClusterId, LinkMeasurement, Outcome};
 use paxos_core::{FrameworkVersion, NodeId, SessionId};
 use quinn::{Connection, SendStream};
 use serde::Serialize;
@@ -17,7 +17,7 @@ use super::call_table::{CallTable, DeadlineWatch, Expected, LatestAddresses, Sen
 use super::delays::{Delays, SharedDuration};
 use super::error::NoResponse;
 use super::local::{LocalConnection, LocalNode};
-use super::type_check::NodeTypes;
+use super::type_check::{Greeting, NodeTypes};
 use crate::transport::congestion;
 use crate::transport::dial::{self, DialError};
 use crate::transport::network::Network;
@@ -67,13 +67,6 @@ pub(crate) struct Wire {
     opened: Instant,
     /// The request for a session that was sent with the hello, until a call claims it.
     early_open: Mutex<Option<SentCall>>,
-}
-
-/// What a node sends before its first response.
-pub(super) struct Greeting {
-    pub(super) welcome: ClientWelcome,
-    /// A node of release 0.5.0 sends none.
-    pub(super) types: Option<ServiceTypes>,
 }
 
 /// How the node is reached.
@@ -220,7 +213,7 @@ pub(super) async fn handshake(
     }
     let welcome = decode_welcome(codec, &next_frame(&mut reader, connection, address).await?)?;
     let mut types = None;
-    if welcome.version >= FrameworkVersion::V5.protocol() {
+    if welcome.precedes_types() {
         let frame = next_frame(&mut reader, connection, address).await?;
         types = codec.decode(&frame).map_err(|error| DialError::Failed(error.to_string()))?;
     }

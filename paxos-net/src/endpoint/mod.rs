@@ -72,6 +72,12 @@ impl Endpoint {
         self.shared.counts.report()
     }
 
+    /// Waits a short time for the port to become free. A task that waits for the disk can hold its
+    /// connection, and so the port, beyond [`Endpoint::close`].
+    pub fn port_released(&self) -> impl Future<Output = ()> + use<> {
+        port_released(self.shared.socket.lock().clone())
+    }
+
     /// Closes every connection and notifies the other ends. Then waits until the port is free, so
     /// that the node can be restarted immediately.
     pub async fn close(self) {
@@ -90,9 +96,9 @@ impl Endpoint {
         if timeout(time_for_connections, self.shared.quic.wait_idle()).await.is_err() {
             self.runtime.end_driver();
         }
-        let socket = self.shared.socket.lock().clone();
+        let released = self.port_released();
         drop(self);
-        port_released(socket).await;
+        released.await;
     }
 }
 

@@ -22,7 +22,7 @@ const SECOND: Duration = Duration::from_secs(1);
 
 #[test]
 fn the_guard_refuses_exactly_the_changes_that_would_stop_the_cluster() {
-    let answers = sweep(0..short_or_full(1, 4));
+    let answers = sweep(0..short_or_full(2, 4));
     assert!(answers.iter().any(Result::is_ok) && answers.iter().any(Result::is_err));
 }
 

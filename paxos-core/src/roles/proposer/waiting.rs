@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::base::ids::{Ballot, Time};
 use crate::base::version::VersionEnvelope;
-use crate::protocol::entry::ClusterEntry;
+use crate::protocol::entry::ClusterEntry::{self, Announce, AnnounceWithSeed};
 use crate::protocol::value::{Proposal, Value};
 
 /// A batch that has waited this long for a slot is refused, and its sender decides again. In a
@@ -45,8 +45,7 @@ impl WaitingProposal {
     pub(super) fn into_value(mut self, now: Time, stamp: Time, by: Ballot) -> Value {
         if let Some(since) = self.since
             && let Some(mut entry) = self.entry()
-            && let ClusterEntry::Announce(announced) | ClusterEntry::AnnounceWithSeed(announced, _) =
-                &mut entry
+            && let Announce(announced) | AnnounceWithSeed(announced, _) = &mut entry
         {
             announced.date = announced.date.saturating_add(now.since(since));
             self.proposal = Proposal::Commands(entry.encode());

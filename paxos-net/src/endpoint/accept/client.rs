@@ -101,8 +101,9 @@ async fn exchange_hello(
         return Err(Close::TOO_OLD);
     };
     let welcome = shared.welcome(version.protocol());
+    let sends_types = welcome.precedes_types();
     client.send_welcome(welcome).map_err(|_| Close::NO_HELLO)?;
-    if version >= FrameworkVersion::V5 {
+    if sends_types {
         let types = [shared.service.types()];
         client.outbox.push(client.codec, &types, RESULT_FRAME_MAX).map_err(|_| Close::NO_HELLO)?;
     }

@@ -8,7 +8,9 @@ use paxos_core::internal::{
     ClusterId, CommandPlace, Descent, FILTER_BYTES_MAX, FILTERS_MAX, HistoryMark, LeaseChange,
     Life, Manifest, Operation, Outcome, Page, ResultRecord, payload,
 };
-use paxos_core::{KeyLimitsChange, NodeId, Position, ReadLevel, Rejection, Slot, TopicFilter};
+use paxos_core::{
+    FrameworkVersion, KeyLimitsChange, NodeId, Position, ReadLevel, Rejection, Slot, TopicFilter,
+};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
@@ -46,6 +48,13 @@ pub struct ClientWelcome {
     /// The number of requests that may be in progress on this connection. The node refuses further
     /// requests as busy.
     pub requests: u64,
+}
+
+impl ClientWelcome {
+    /// Whether the next frame has the types of the service.
+    pub(crate) fn precedes_types(&self) -> bool {
+        self.version >= FrameworkVersion::V5.protocol()
+    }
 }
 
 /// A request of a client.
