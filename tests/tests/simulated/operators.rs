@@ -10,7 +10,6 @@ use paxos_core::internal::Quorums;
 use paxos_core::{MemberRole, Membership, NodeId, Random};
 use paxos_net::ClientError;
 use paxos_net::protocol::Refused;
-use paxos_tests::short_or_full;
 use paxos_virtual::{
     Bottleneck, Cluster, CounterKind, LinkProfile, PaddedAdd, PaddedSum, Printed, Setup, Trace,
     in_virtual_time,
@@ -22,7 +21,7 @@ const SECOND: Duration = Duration::from_secs(1);
 
 #[test]
 fn the_guard_refuses_exactly_the_changes_that_would_stop_the_cluster() {
-    let answers = sweep(0..short_or_full(2, 4));
+    let answers = sweep(0..4);
     assert!(answers.iter().any(Result::is_ok) && answers.iter().any(Result::is_err));
 }
 
