@@ -32,7 +32,7 @@ impl RecentResults {
         points.drain(..excess);
     }
 
-    /// The types, and the oldest points whose last slot is one of these. Empty without such points.
+    /// The types, and the oldest points that end within these slots. Empty without such points.
     pub(crate) fn within(&self, slots: Range<Slot>) -> Vec<ResultRecord> {
         let points = self.points.lock();
         let is_wanted =

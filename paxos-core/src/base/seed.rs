@@ -70,7 +70,7 @@ mod tests {
 
     #[test]
     fn the_stream_is_that_of_chacha20() {
-        // RFC 8439, appendix A.1: the first test vector, and the fifth, whose nonce ends with 2.
+        // RFC 8439, appendix A.1: the first test vector, and the fifth with a nonce that ends in 2.
         let mut stream = RandomStream::new(Seed::default());
         assert_eq!(draw(&mut stream), [0x76, 0xb8, 0xe0, 0xad, 0xa0, 0xf1, 0x3d, 0x90]);
         assert_eq!(draw(&mut stream), [0x40, 0x5d, 0x6a, 0xe5, 0x53, 0x86, 0xbd, 0x28]);

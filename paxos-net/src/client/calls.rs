@@ -64,7 +64,7 @@ struct Attempts {
     suspended: Vec<(Arc<Wire>, SentCall)>,
     observed: Observed,
     losses: Losses,
-    /// The nodes whose types do not fit.
+    /// The nodes with types that do not fit the client.
     misfits: BTreeSet<NodeId>,
 }
 

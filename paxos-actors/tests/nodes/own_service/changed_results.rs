@@ -83,7 +83,7 @@ where
 
 type Original = Bank<ORIGINAL>;
 
-/// A stopped node whose log has deposits and a refused withdrawal, after a snapshot.
+/// A stopped node. After its snapshot, the log has a deposit and a refused withdrawal.
 async fn stopped_bank(is_large: bool) -> Cluster {
     let mut cluster = Cluster::started::<Original>(1).await;
     for name in ["bob", "eve", "joe"] {

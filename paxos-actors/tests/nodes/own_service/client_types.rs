@@ -110,7 +110,7 @@ async fn a_self_describing_client_is_checked_only_when_it_falls_back_to_compact_
     described.stop_all().await;
 }
 
-/// Version 2 of the service, whose queries have another order.
+/// Version 2 of the service. Its queries are in another order.
 #[derive(Default, Serialize, Deserialize)]
 struct Version2;
 

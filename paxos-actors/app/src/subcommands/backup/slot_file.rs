@@ -75,7 +75,7 @@ impl SlotFile {
         frame(&(first, values), receipt)
     }
 
-    /// The frame for results, in a file whose values end before slot `next`.
+    /// The frame for results. The values in the file end before slot `next`.
     pub(super) fn encode_results(next: Slot, results: &[ResultRecord]) -> Vec<u8> {
         frame(&(next, <&[Value]>::default()), Some(results))
     }

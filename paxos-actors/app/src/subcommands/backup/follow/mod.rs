@@ -72,7 +72,7 @@ struct Follower<'a> {
     listed: (Instant, Option<Slot>),
     /// The newest base to which the log does not lead.
     unreached: Option<Slot>,
-    /// The first slot whose results the folder lacks, and the earliest time to ask for them.
+    /// The first slot without results in the folder, and the earliest time to ask for them.
     results: (Slot, Instant),
 }
 
