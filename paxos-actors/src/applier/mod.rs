@@ -321,8 +321,7 @@ impl Applier {
     /// Removes the fetched states that the learner has passed. It will not restore them. If the
     /// replica still waits before the newest one, it continues with that state.
     pub(crate) fn remove_fetched(&mut self, host: &mut dyn ApplyHost) {
-        let learned = self.held.slots().map_or_else(|| self.replica.next(), |slots| slots.end);
-        let newer = self.fetched.split_off(&learned.next());
+        let newer = self.fetched.split_off(&self.learned_end().next());
         let mut passed = std::mem::replace(&mut self.fetched, newer);
         if let Some(newest) = passed.last_entry()
             && self.held.skip_to(*newest.key())
@@ -346,6 +345,11 @@ impl Applier {
             tracing::warn!(target: LOG_TARGET, "{warning}: `keys set` changes the limits");
         }
         host.send(ApplyOutput::Upkeep(UpkeepInput::Keys(Box::new(usage))));
+    }
+
+    /// The first slot that the learner has not delivered.
+    fn learned_end(&self) -> Slot {
+        self.held.slots().map_or_else(|| self.replica.next(), |slots| slots.end)
     }
 
     /// After a fork, values are discarded, so the [gate](paxos_core::internal::DropGate) is not

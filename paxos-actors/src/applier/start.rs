@@ -121,7 +121,7 @@ impl Applier {
         log: &Log,
         policy: OnChangedResults,
     ) -> Result<(), DiskError> {
-        let learned = self.held.slots().map_or_else(|| self.replica.next(), |slots| slots.end);
+        let learned = self.learned_end();
         let retained = log.retained().clone();
         self.results = Some(ResultKeeper::open(disk, retained, &*self.replica, learned, policy)?);
         Ok(())
