@@ -34,6 +34,7 @@ pub use crate::legacy::converted_backups::{is_stored_as, original_snapshot, orig
 pub use crate::legacy::keyed_replies::KeyedReplies;
 pub use crate::legacy::migrated::{MigratedBatch, MigratedOperation, command_hash};
 pub use crate::protocol::announcement::{Announcement, ServiceTypes};
+pub use crate::protocol::comparison::{KeepProgress, LiveDigest, OpenDifference, StateReport};
 pub use crate::protocol::digests::{LogDigest, StateDigest, states_agree};
 pub use crate::protocol::drops::{CommandPlace, DropEntry, DropMessage, SlotHold};
 pub use crate::protocol::effect::{ElectionPhase, MembershipStatus, Refusal};
@@ -90,6 +91,7 @@ pub use crate::service::snapshot_schedule::SnapshotSchedule;
 pub use crate::service::state_stream::read_state;
 pub use crate::service::values::{decode_request, decode_result, encode_answer, encode_request};
 pub use crate::upkeep::announcer::Announcer;
+pub use crate::upkeep::comparison::{ComparisonInput, ComparisonStatus};
 pub use crate::upkeep::condition::BLOCKED_AFTER;
 pub use crate::upkeep::divergence::{DivergedPart, DivergenceCheck};
 pub use crate::upkeep::lease_tuner::LeaseTuner;

@@ -4,6 +4,7 @@ pub use crate::admin::backup::{LogConnection, forget_backups};
 pub use crate::admin::drops::read_failure;
 pub use crate::admin::founding::{SendOrderError, send_order};
 pub use crate::admin::rejoin::RejoinPlan;
+pub use crate::admin::replicas::KeepCall;
 pub use crate::client::basis::SharedBasis;
 pub use crate::client::cluster::add_member_addresses;
 pub use crate::client::cluster_search::{ClusterSearch, SeveralClusters};

@@ -269,6 +269,7 @@ impl<S: StateMachine> Program<S> {
             BuiltIn::Lease(lease) => lease.run(output),
             BuiltIn::Keys(keys) => keys.run(output),
             BuiltIn::Drops(command) => command.run(output),
+            BuiltIn::Replicas(command) => command.run(output),
             BuiltIn::Export(command) => command.run::<S>(output),
             BuiltIn::ManPages(command) => command.run(line()),
             // The check has run before any command does.

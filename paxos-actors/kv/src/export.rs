@@ -6,6 +6,7 @@ use std::ops::Bound;
 
 use fjall::Slice;
 use paxos_actors::Encoding;
+use paxos_actors::internal::ContentHash;
 use serde_json::{Map, Value};
 
 use crate::layers::LayeredState;
@@ -15,15 +16,19 @@ use crate::transaction::{KEY_MAX, VALUE_MAX};
 pub struct KvView(pub(crate) LayeredState);
 
 impl KvView {
-    pub(crate) fn export(&self, to: &mut dyn Write) -> io::Result<()> {
+    /// Returns a hash of the entries, which a new, empty field in a value does not change.
+    pub(crate) fn export(&self, to: &mut dyn Write) -> io::Result<ContentHash> {
+        let mut hash = ContentHash::default();
         let entries = self.0.range((Bound::Unbounded, Bound::Unbounded));
         for entry in entries.filter_map(Result::transpose) {
-            for bytes in <[Slice; 2]>::from(entry?) {
+            let (key, value) = entry?;
+            hash = hash.then_entry(&key, &value);
+            for bytes in [key, value] {
                 to.write_all(&(bytes.len() as u32).to_le_bytes())?;
                 to.write_all(&bytes)?;
             }
         }
-        Ok(())
+        Ok(hash)
     }
 
     /// Each key with its value, for a person.

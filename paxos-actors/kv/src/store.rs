@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use fjall::Slice;
 use parking_lot::Mutex;
 use paxos_actors::database::{DatabaseReader, QueryContext, QueryLimits, SyncCallback};
-use paxos_actors::internal::{ScratchSpace, limit_of_rule};
+use paxos_actors::internal::{ContentHash, ScratchSpace, limit_of_rule};
 use paxos_actors::service::{SessionId, Slot};
 use paxos_actors::{
     Access, AccessContext, Context, DiskStateMachine, Encoding, ServiceRefusal, Time,
@@ -342,7 +342,15 @@ impl<S: KvService> DiskStateMachine for KvStore<S> {
     }
 
     fn export(view: KvView, _version: u32, to: &mut dyn Write) -> io::Result<()> {
-        view.export(to)
+        view.export(to).map(drop)
+    }
+
+    fn export_and_hash(
+        view: KvView,
+        _version: u32,
+        to: &mut dyn Write,
+    ) -> io::Result<Option<ContentHash>> {
+        view.export(to).map(Some)
     }
 
     fn readable_data(&self) -> io::Result<Option<serde_json::Value>> {

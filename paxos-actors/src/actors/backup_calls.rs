@@ -1,5 +1,8 @@
 //! Answers the calls of backups.
 
+use std::ops::Range;
+
+use paxos_core::Slot;
 use paxos_core::internal::HistoryMark;
 use paxos_net::internal::{BackupProgress, Call, Caller, LogPage, LogPageRequest, Response};
 use paxos_net::protocol::Refused;
@@ -43,6 +46,12 @@ pub(super) fn read_log(
             ChosenRead::Busy => Response::Refused(Refused::Busy),
         });
     });
+}
+
+/// The results of a replica that differs would make a restore refuse the right program.
+pub(super) fn read_results(router: &Router, slots: Range<Slot>) -> Response {
+    let differs = router.upkeep.status().comparison.difference.is_some();
+    Response::Results(if differs { Vec::new() } else { router.results.within(slots) })
 }
 
 pub(super) fn report(router: &Router, caller: &Caller, progress: BackupProgress) -> Response {

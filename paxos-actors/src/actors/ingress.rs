@@ -12,9 +12,9 @@ use std::time::Duration;
 use actix::Recipient;
 use parking_lot::Mutex;
 use paxos_core::internal::{
-    ClusterEntry, CommandPlace, ElectionMessage, Heartbeat, Life, LostData, MembershipStatus,
-    PeerRun, RunAncestry, ServiceTypes, SettingRefusal, SnapshotMessage, Synced, UpkeepInput,
-    UpkeepMessage,
+    ClusterEntry, CommandPlace, ComparisonInput, ElectionMessage, Heartbeat, Life, LostData,
+    MembershipStatus, PeerRun, RunAncestry, ServiceTypes, SettingRefusal, SnapshotMessage, Synced,
+    UpkeepInput, UpkeepMessage,
 };
 use paxos_core::{FrameworkVersion, LocalMessage, Message, NodeId, Slot, Status, Time};
 use paxos_net::internal::{
@@ -182,7 +182,8 @@ impl Ingress {
             }
             Call::ReportBackup(progress) => backup_calls::report(router, caller, progress),
             Call::CompareHistory(log) => backup_calls::compare(router, &log),
-            Call::ReadResults(slots) => Response::Results(router.results.within(slots)),
+            Call::ReadResults(slots) => backup_calls::read_results(router, slots),
+            Call::KeepState(from) => self.keep_state(caller, from),
             Call::ForgetBackups => {
                 Response::Forgotten(router.backups.forget_silent(router.clock.now()))
             }
@@ -209,6 +210,21 @@ impl Ingress {
             Err(SettingRefusal::Busy) => Refused::Busy,
             Err(_) => Refused::Unsupported,
         })
+    }
+
+    /// Begins or repeats the order that all replicas take the state of this one.
+    fn keep_state(&self, caller: &Caller, from: Slot) -> Response {
+        let upkeep = &self.router.upkeep;
+        let status = upkeep.status();
+        if !status.replica.is_some_and(|replica| replica.framework.stops_differing_replicas()) {
+            return Response::Refused(Refused::Unsupported);
+        }
+        let progress = status.comparison.keep.clone().filter(|(order, _)| *order == from);
+        if progress.is_none() {
+            tracing::info!(target: LOG_TARGET, by = %caller.identity, "this state is kept");
+        }
+        upkeep.send(UpkeepInput::Comparison(ComparisonInput::Keep(from)));
+        Response::Keeping(progress.into_iter().flat_map(|(_, progress)| progress).collect())
     }
 
     /// Asks the apply actor for a command in which it has failed.

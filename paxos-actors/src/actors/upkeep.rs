@@ -12,8 +12,8 @@ use paxos_core::{Effect, FrameworkVersion, Input, NodeId, RoleKind, Time};
 use super::deadline::DeadlineTimer;
 use super::role::MAILBOX;
 use crate::runtime::failure::Failure;
-use crate::runtime::messages::GatewayInput;
-use crate::runtime::messages::RoleInput;
+use crate::runtime::health;
+use crate::runtime::messages::{ApplyInput, GatewayInput, RoleInput, SnapshotRequest};
 use crate::runtime::router::SharedRouter;
 use crate::runtime::stuck_call::StuckCall;
 use crate::runtime::upkeep::{ForUpkeep, LinksMeasured, RaiseFormat};
@@ -187,6 +187,15 @@ impl UpkeepActor {
             }
             UpkeepEffect::ReportHistory(peer) => router.forks.send_report(peer, peers),
             UpkeepEffect::Diverged(why) => tracing::error!(target: HASHES_TARGET, %why, "alarm"),
+            UpkeepEffect::Difference(difference) => {
+                match health::difference(router) {
+                    Some(why) => tracing::error!(target: HASHES_TARGET, %why, "alarm"),
+                    None => tracing::info!(target: HASHES_TARGET, "the state agrees again"),
+                }
+                router.send_to_state_machine(ApplyInput::Difference(difference));
+            }
+            UpkeepEffect::Pause(pauses) => router.send_to_state_machine(ApplyInput::Pause(pauses)),
+            UpkeepEffect::TakeSnapshot => router.ask_snapshot_store(SnapshotRequest::Take),
             UpkeepEffect::Blocked(true) => {
                 let why = StuckCall::blocked(router.upkeep.call().place()).to_string();
                 tracing::error!(target: BLOCKED_TARGET, why, "alarm");

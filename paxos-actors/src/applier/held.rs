@@ -171,8 +171,12 @@ impl HeldEffects {
     /// The learner restores no state that it has passed. But that state is stored, and so lets the
     /// log trim the slots that this queue has evicted, or will evict.
     pub fn skip_to(&mut self, next: Slot) -> bool {
-        let is_within = self.slots().is_some_and(|slots| slots.start < next && next <= slots.end);
-        if !is_within || self.log.is_none() {
+        self.log.is_some() && self.replace_below(next)
+    }
+
+    /// Like [`skip_to`](Self::skip_to), for a replica that needs the state even if it has all values.
+    pub(super) fn replace_below(&mut self, next: Slot) -> bool {
+        if !self.slots().is_some_and(|slots| slots.start < next && next <= slots.end) {
             return false;
         }
         let is_covered = |entry: &HeldEntry| entry.slots().is_some_and(|slots| slots.end <= next);

@@ -5,6 +5,7 @@
 //! the replica waits, and [`Applier::settle`]. It ends every input with [`Applier::save_if_due`]
 //! and [`Applier::continue_waiting`].
 
+mod comparison;
 mod drops;
 pub(crate) mod failed_hook;
 pub(crate) mod held;
@@ -32,6 +33,7 @@ use self::host::{ApplyHost, ApplyOutput, ApplyTimer};
 use self::results::ResultKeeper;
 use self::slot_runner::SlotRunner;
 use self::watches::{WatchReply, WatchRule, Watches, send_replies};
+use crate::log::difference::DifferenceFile;
 use crate::log::evicted::EvictedLog;
 use crate::log::stored_gate::StoredGate;
 use crate::log::{DiskError, is_temporary};
@@ -61,6 +63,11 @@ pub struct Applier {
     runner: SlotRunner,
     /// `None` without a disk for the files of the replica.
     results: Option<ResultKeeper>,
+    difference: Option<DifferenceFile>,
+    /// Whether the node has started. The replay at a start compares no state with the peers.
+    is_connected: bool,
+    /// Whether the replica applies no slot until it has fetched the state that an operator keeps.
+    is_paused: bool,
     held: HeldEffects,
     /// The bytes of `held` that count towards the limit of the queue.
     queued_bytes: usize,
@@ -214,6 +221,9 @@ impl Applier {
         if let Some(results) = &mut self.results {
             results.make_point(&mut *self.replica, host)?;
         }
+        if let Some(difference) = &mut self.difference {
+            difference.store()?;
+        }
         Ok(self.runner.stored().maintain()?)
     }
 
@@ -324,7 +334,7 @@ impl Applier {
         let newer = self.fetched.split_off(&self.learned_end().next());
         let mut passed = std::mem::replace(&mut self.fetched, newer);
         if let Some(newest) = passed.last_entry()
-            && self.held.skip_to(*newest.key())
+            && self.skip_to(*newest.key())
         {
             let (next, replica) = newest.remove_entry();
             self.fetched.insert(next, replica);
@@ -352,12 +362,17 @@ impl Applier {
         self.held.slots().map_or_else(|| self.replica.next(), |slots| slots.end)
     }
 
+    fn skip_to(&mut self, next: Slot) -> bool {
+        if self.is_paused { self.held.replace_below(next) } else { self.held.skip_to(next) }
+    }
+
     /// After a fork, values are discarded, so the [gate](paxos_core::internal::DropGate) is not
     /// asked.
     fn may_continue(&mut self, host: &mut dyn ApplyHost) -> Result<bool, ApplyError> {
         match self.held.first() {
             None => Ok(false),
             Some(_) if !host.store().has_room(&*self.replica) => Ok(false),
+            Some(Effect::Apply { .. }) if self.is_paused => Ok(false),
             Some(Effect::Apply { value, .. }) if !host.has_stopped() => {
                 self.runner.admit(&mut *self.replica, value, host)
             }
@@ -396,6 +411,10 @@ impl Applier {
         if let Some(log) = &self.log {
             log.evict_from(&mut self.snapshot_schedule);
         }
+        // Only a batch of a gateway has an origin, so no such batch is decoded again.
+        if applied.origin.is_none() {
+            self.compare_if_ordered(slot, &value, host);
+        }
         Ok(ApplyStep::Completed { slot, value, applied })
     }
 
@@ -419,12 +438,12 @@ impl Applier {
         Ok(ApplyStep::Restored(next))
     }
 
-    /// A replica that waits for a later log entry about a failed command must let its learner
-    /// continue, so it evicts its values. In any other wait they count towards the queue and stop
-    /// the learner, because the log would otherwise fill the disk.
+    /// A replica that waits for a later log entry about a failed command, or for a kept state, must
+    /// let its learner continue, so it evicts its values. In any other wait they count towards the
+    /// queue and stop the learner, because the log would otherwise fill the disk.
     fn limit_held(&mut self, host: &mut dyn ApplyHost) {
-        let awaits_entry =
-            self.runner.gate().wait(host.now()).is_some() && host.store().has_room(&*self.replica);
+        let waits = self.is_paused || self.runner.gate().wait(host.now()).is_some();
+        let awaits_entry = waits && host.store().has_room(&*self.replica);
         if awaits_entry {
             self.held.evict();
         }

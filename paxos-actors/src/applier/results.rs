@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-use paxos_core::internal::{ReplayCheck, ResultPoint, StateCopy, StateHash};
+use paxos_core::internal::{
+    ComparisonInput, LiveDigest, LogDigest, ReplayCheck, ResultPoint, StateCopy, StateHash,
+    UpkeepInput,
+};
 use paxos_core::{Slot, Time};
 
 use super::LOG_TARGET;
@@ -44,8 +47,8 @@ pub(super) struct ResultKeeper {
     files: ResultFiles,
     /// The points that the files lack, oldest first.
     unwritten: Vec<ResultPoint>,
-    /// The end of the point that waits for the hash of its state.
-    hashing: Option<Slot>,
+    /// The replica after the point that waits for the hash of its state.
+    hashing: Option<LogDigest>,
     /// The second of replicated time in which the last slot lies.
     second: u64,
     /// The earliest time for a point after a slot; `None` until the node has started.
@@ -145,7 +148,7 @@ impl ResultKeeper {
         let Some(copy) = copy else {
             return self.write(self.unwritten.len(), host);
         };
-        self.hashing = Some(copy.next);
+        self.hashing = Some(replica.log_digest());
         host.send(ApplyOutput::HashState(copy));
         Ok(())
     }
@@ -157,8 +160,10 @@ impl ResultKeeper {
         hash: Option<StateHash>,
         host: &mut dyn ApplyHost,
     ) -> Result<(), DiskError> {
-        if self.hashing.take_if(|end| *end == next).is_none() {
-            return Ok(());
+        let Some(log) = self.hashing.take_if(|log| log.next() == next) else { return Ok(()) };
+        if let Some(hash) = hash {
+            let digest = ComparisonInput::Digest(LiveDigest::new(log, hash), Duration::ZERO);
+            host.send(ApplyOutput::Upkeep(UpkeepInput::Comparison(digest)));
         }
         let count = self.unwritten.partition_point(|point| point.end() <= next);
         self.unwritten[count - 1].state = hash;
@@ -186,7 +191,7 @@ impl ResultKeeper {
         let is_closed = |point: &ResultPoint| {
             point.slots.len() == POINT_SLOTS_MAX
                 || point.state.is_some()
-                || self.hashing == Some(slot)
+                || self.hashing.is_some_and(|log| log.next() == slot)
         };
         if self.unwritten.last().is_none_or(is_closed) {
             self.unwritten.push(ResultPoint { first: slot, slots: Vec::new(), state: None });

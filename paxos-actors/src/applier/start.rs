@@ -16,6 +16,7 @@ use super::results::{OnChangedResults, ResultKeeper};
 use super::slot_runner::SlotRunner;
 use super::watches::{WatchOptions, Watches};
 use super::{Applier, ApplyStep};
+use crate::log::difference::DifferenceFile;
 use crate::log::{Disk, DiskError, Log, OpenError};
 use crate::runtime::service::{ApplyError, BoxedReplica};
 use crate::runtime::supervision::KeptEvents;
@@ -56,6 +57,9 @@ impl Applier {
         Ok(Applier {
             runner,
             results: None,
+            difference: None,
+            is_connected: false,
+            is_paused: false,
             held: HeldEffects::new(log.evicted_log()),
             queued_bytes: 0,
             fetched: BTreeMap::new(),
@@ -121,6 +125,7 @@ impl Applier {
         log: &Log,
         policy: OnChangedResults,
     ) -> Result<(), DiskError> {
+        self.difference = disk.for_replica().map(DifferenceFile::open).transpose()?;
         let learned = self.learned_end();
         let retained = log.retained().clone();
         self.results = Some(ResultKeeper::open(disk, retained, &*self.replica, learned, policy)?);
@@ -139,6 +144,7 @@ impl Applier {
     /// Ends the start. The other parts of the node run now. They have started from the replayed
     /// state, and have received no output of the replay.
     pub fn connect(&mut self, host: &mut dyn ApplyHost) {
+        self.is_connected = true;
         self.unreported = AppliedSlots::default();
         self.drops = Arc::default();
         self.key_limits = self.replica.key_limits();

@@ -1,8 +1,9 @@
 //! What an [`Applier`](super::Applier) needs of the place that keeps the state.
 
-use paxos_core::internal::SnapshotSchedule;
+use paxos_core::internal::{SnapshotSchedule, StateHash};
 use paxos_core::{Slot, Time};
 
+use super::results::hash_copy;
 use crate::runtime::messages::QueryGroup;
 use crate::runtime::service::{AnyReplica, ApplyError, BoxedReplica};
 
@@ -30,6 +31,12 @@ pub trait StateStore {
     /// Looks after the disk space of the store. It is called once a second.
     fn maintain(&mut self, _replica: &mut dyn AnyReplica) -> Result<(), ApplyError> {
         Ok(())
+    }
+
+    /// Hashes the present state for the peers. A store that returns `None` may send the hash to the
+    /// upkeep by itself, later.
+    fn hash_live_state(&mut self, replica: &mut dyn AnyReplica) -> Option<StateHash> {
+        hash_copy(&replica.copy_state(usize::MAX)?)
     }
 
     /// Offers queries about the present state. `now` is the replicated time.

@@ -7,7 +7,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use paxos_core::internal::Replica;
+use paxos_core::internal::{ContentHash, Replica};
 use paxos_core::{Rejection, Slot, StateMachine};
 use serde::{Deserialize, Serialize};
 
@@ -30,7 +30,7 @@ pub(crate) type AnyReader = DatabaseReader<Bytes, Result<Bytes, Rejection>>;
 /// Its second argument is whether a new database must be an outdated one.
 type Open = dyn Fn(&Path, bool) -> io::Result<Opened> + Send + Sync;
 
-type Export = dyn FnOnce(&mut dyn Write) -> io::Result<()> + Send;
+type Export = dyn FnOnce(&mut dyn Write) -> io::Result<Option<ContentHash>> + Send;
 
 /// Opens the databases of a service, with one configuration.
 #[derive(Clone)]
@@ -128,6 +128,11 @@ impl Opener {
 
 impl View {
     pub(crate) fn export(self, to: &mut dyn Write) -> io::Result<()> {
+        self.export_and_hash(to).map(drop)
+    }
+
+    /// See [`DiskStateMachine::export_and_hash`].
+    pub(crate) fn export_and_hash(self, to: &mut dyn Write) -> io::Result<Option<ContentHash>> {
         (self.0)(to)
     }
 }
@@ -383,7 +388,7 @@ impl<D: DiskStateMachine> AnyDatabase for D {
 
     fn view(&self, version: u32) -> io::Result<View> {
         let view = DiskStateMachine::view(self)?;
-        Ok(View(Box::new(move |to| D::export(view, version, to))))
+        Ok(View(Box::new(move |to| D::export_and_hash(view, version, to))))
     }
 
     fn import(&mut self, version: u32, from: &mut dyn BufRead) -> io::Result<()> {

@@ -3,6 +3,7 @@
 use std::io::{self, BufRead, Write};
 use std::path::Path;
 
+use paxos_core::internal::ContentHash;
 use paxos_core::{Access, AccessContext, Context, Encoding, SessionId, Slot, Time};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -132,6 +133,20 @@ pub trait DiskStateMachine: Send + Sized + 'static {
     /// # Errors
     /// If the database or the writer fails.
     fn export(view: Self::View, version: u32, to: &mut dyn Write) -> io::Result<()>;
+
+    /// Like [`export`](Self::export). If equal states can have other bytes, it also returns the hash
+    /// that nodes compare instead.
+    ///
+    /// # Errors
+    /// If the database or the writer fails.
+    #[doc(hidden)]
+    fn export_and_hash(
+        view: Self::View,
+        version: u32,
+        to: &mut dyn Write,
+    ) -> io::Result<Option<ContentHash>> {
+        Self::export(view, version, to).map(|()| None)
+    }
 
     /// Reads an export of this version of the service into a new, empty database. Until the
     /// [`commit`](Self::commit) that follows, it may also commit by itself.

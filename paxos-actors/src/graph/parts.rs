@@ -1,13 +1,15 @@
 //! Gives each part of the graph its options.
 
 use paxos_core::internal::{
-    AcceptorOptions, ReplicaSummary, RoleAssembly, Seed, Upkeep, UpkeepOptions, is_forming,
+    AcceptorOptions, RoleAssembly, Seed, Upkeep, UpkeepOptions, is_forming,
 };
 use paxos_core::{Acceptor, Election, FrameworkVersion, Learner, Proposer, ProposerOptions, Time};
 use paxos_net::internal::NetworkDetails;
 
 use super::GraphConfig;
 use super::recovery::Run;
+use crate::applier::Applier;
+use crate::applier::results::OnChangedResults;
 use crate::config::gateway_options::GatewayOptions;
 use crate::config::settings::TimerMode;
 use crate::runtime::admission::QueueLimits;
@@ -52,7 +54,7 @@ pub(super) fn upkeep(
     config: &GraphConfig,
     run: &Run,
     stored: FrameworkVersion,
-    replica: Option<ReplicaSummary>,
+    applier: Option<&Applier>,
     secret: Seed,
 ) -> Upkeep {
     let GraphConfig { me, service, cluster, settings, .. } = config;
@@ -65,6 +67,10 @@ pub(super) fn upkeep(
     options.has_fixed_timers = settings.timers == TimerMode::Fixed;
     options.suspect_after = cluster.election.suspect_after;
     options.blocked_after = settings.blocked_after.unwrap_or(options.blocked_after);
+    options.program_hash = (service.program_hash)();
+    options.difference = applier.and_then(Applier::stored_difference);
+    options.allows_differences = config.on_changed_results == OnChangedResults::Accept;
+    let replica = applier.map(|applier| applier.replica().summary());
     Upkeep::new(options, run.membership.clone(), run.divergence.clone(), replica)
 }
 

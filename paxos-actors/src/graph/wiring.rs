@@ -88,9 +88,9 @@ impl Graph {
         };
         let (run, mut log, state) = recovered?;
         let mailboxes = Mailboxes::new(run.hosted);
-        let replica = state.as_ref().map(|state| state.applier.replica().summary());
+        let applier = state.as_ref().map(|state| &state.applier);
         let secret = network.entropy.draw_seed().map_err(StartError::lacks("random numbers"))?;
-        let upkeep = parts::upkeep(config, &run, log.version(), replica, secret);
+        let upkeep = parts::upkeep(config, &run, log.version(), applier, secret);
         let acceptor = run.hosted.accepts.then(|| parts::acceptor(config, &run, clock.now()));
         let (export_status, exports) = ExportStatus::channel();
         let known = KnownAtStart {

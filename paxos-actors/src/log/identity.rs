@@ -30,6 +30,10 @@ pub(super) const RESULTS: &str = "results";
 pub(super) const OLD_RESULTS: &str = "results.old";
 pub(super) const NEXT_RESULTS: &str = "results.tmp";
 
+/// The file that exists while the state of the replica differs from others.
+pub(super) const DIFFERENCE: &str = "difference";
+pub(super) const NEXT_DIFFERENCE: &str = "difference.tmp";
+
 /// The size of the first segment in bytes. It can be small, since the first start may switch to a
 /// segment of full size.
 const FIRST_SEGMENT: u64 = 4096;
@@ -136,7 +140,7 @@ pub fn format_for_rejoin(
 /// file of the replica.
 pub(crate) fn belongs_to_log(name: &str) -> bool {
     [IDENTITY, TEMPORARY, SNAPSHOTS, COMMANDS, NEXT_COMMANDS].contains(&name)
-        || [RESULTS, OLD_RESULTS, NEXT_RESULTS].contains(&name)
+        || [RESULTS, OLD_RESULTS, NEXT_RESULTS, DIFFERENCE, NEXT_DIFFERENCE].contains(&name)
         || segment::is_log_file(name)
         || drop_files::is_about_drops(name)
 }

@@ -16,6 +16,7 @@
 
 mod checksum;
 pub(crate) mod chosen_reader;
+pub(crate) mod difference;
 pub(crate) mod directory;
 pub(crate) mod disk;
 pub(crate) mod drop_files;

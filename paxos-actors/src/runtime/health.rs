@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use paxos_core::internal::{DateError, Life, SlotWait};
-use paxos_net::{HealthFinding, Symptom};
+use paxos_core::NodeId;
+use paxos_core::internal::{ComparisonStatus, DateError, Life, OpenDifference, SlotWait};
+use paxos_net::{HealthFinding, Severity, Symptom};
 
 use crate::log::DiskSpace;
 use crate::runtime::lag::Lag;
@@ -46,10 +47,39 @@ pub(super) fn findings(router: &Router) -> Vec<HealthFinding> {
         None if drops.failed_hook.is_some() => {}
         None => findings.extend(lag(router)),
     }
+    findings.extend(difference(router));
     findings.extend(router.upkeep.stuck_call().map(|call| call.finding(router.me)));
     findings.extend(router.snapshots.finding().map(finding));
     findings.extend(router.gauges.hook_findings());
     findings
+}
+
+/// The finding of a replica whose state provably differs from others.
+pub(crate) fn difference(router: &Router) -> Option<HealthFinding> {
+    let ComparisonStatus { difference, has_stopped, copies_from, .. } =
+        router.upkeep.status().comparison;
+    let OpenDifference { next, is_outvoted } = difference?;
+    let others = if is_outvoted {
+        "the one that the other replicas serve"
+    } else {
+        "that of another replica, and no majority shows which is right"
+    };
+    let remedy = "Correct the service, copy each state with `backup --node NODE`, and choose one \
+        with `replicas keep NODE`";
+    let effect = match copies_from {
+        Some(NodeId(kept)) => format!("It copies the state of node {kept}: wait until it has that"),
+        None if has_stopped => format!("It has stopped serving. {remedy}"),
+        None if router.setup.allows_differences => format!("It still serves. {remedy}"),
+        None => "It still serves, and holds the switch to this release. Correct the service, and \
+            restart the nodes with --allow-differences. After the switch, run `replicas keep NODE`"
+            .to_owned(),
+    };
+    let text = format!("its state after slot {} differs from {others}. {effect}", next.0 - 1);
+    let mut finding = HealthFinding::new(Symptom::ReplicaDiffers, Some(router.me), text);
+    if !has_stopped {
+        finding.severity = Severity::Fault;
+    }
+    Some(finding)
 }
 
 fn stall(router: &Router) -> Option<(Symptom, String)> {
@@ -165,7 +195,7 @@ fn wrong_date(router: &Router) -> Option<(Symptom, String)> {
 
 fn allowed_differences(router: &Router) -> Option<(Symptom, String)> {
     let text = "it runs with --allow-differences, so an edit of the service can change \
-        acknowledged results: restart it without that option";
+        acknowledged results, and a state that differs is served: restart it without that option";
     router.setup.allows_differences.then(|| (Symptom::DifferencesAllowed, text.to_owned()))
 }
 

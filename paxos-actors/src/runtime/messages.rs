@@ -8,8 +8,8 @@ use actix::Message as ActixMessage;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use paxos_core::internal::{
-    CommandPlace, DropMessage, Origin, Outcome, PeerRun, StateCopy, StateHash, SurveyAnswer,
-    SurveyRound,
+    CommandPlace, DropMessage, OpenDifference, Origin, Outcome, PeerRun, StateCopy, StateHash,
+    SurveyAnswer, SurveyRound,
 };
 use paxos_core::{
     Effect, Message, NodeId, Persist, Position, Rejection, Slot, Status, Time, TopicFilter, Value,
@@ -81,6 +81,10 @@ pub enum ApplyInput {
         /// `None` if the service cannot decode the state.
         hash: Option<StateHash>,
     },
+    /// Store the difference that the upkeep has found, or its end.
+    Difference(Option<OpenDifference>),
+    /// Apply no further slot, or continue.
+    Pause(bool),
     /// The node shuts down.
     Shutdown,
 }

@@ -12,7 +12,7 @@ pub(crate) mod failure;
 pub(crate) mod failure_reports;
 pub(crate) mod forks;
 pub(crate) mod gauges;
-mod health;
+pub(crate) mod health;
 pub(crate) mod lag;
 pub(crate) mod leadership;
 pub mod messages;

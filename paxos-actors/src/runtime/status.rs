@@ -81,6 +81,7 @@ pub(crate) fn of_node(
         facts: NodeFacts { holds_upgrade: upkeep.holds_upgrade || holds_service },
         refused_by: links.map(|links| links.refusals()).unwrap_or_default(),
         alarms: router.alarms(),
+        differing: upkeep.comparison.differing,
         pace: router.slot_time() + network.election.heartbeat_interval,
         network,
         keys: upkeep.keys.map(Box::new),

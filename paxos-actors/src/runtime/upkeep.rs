@@ -79,11 +79,6 @@ impl UpkeepHandle {
         self.status.borrow()
     }
 
-    /// Whether the replica may not run its next slot, because a command may be dropped.
-    pub(crate) fn awaits_slot(&self) -> bool {
-        self.status().drops().awaits_slot()
-    }
-
     /// When the replica has last waited for a verdict in this run.
     pub(crate) fn held_at(&self) -> Option<Time> {
         *self.held_at.lock()

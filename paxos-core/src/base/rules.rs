@@ -56,4 +56,10 @@ impl FrameworkVersion {
     pub fn has_seeds(self) -> bool {
         self >= Self::V5
     }
+
+    /// The log can order a comparison of the live states, and a replica that differs stops serving.
+    #[doc(hidden)]
+    pub fn stops_differing_replicas(self) -> bool {
+        self >= Self::V5
+    }
 }

@@ -10,6 +10,7 @@ pub(crate) mod layout;
 pub mod marks;
 mod probe;
 pub(crate) mod self_describing;
+mod stored_content;
 pub(crate) mod stream;
 pub(crate) mod survey;
 #[cfg(test)]

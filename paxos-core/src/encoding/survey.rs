@@ -93,8 +93,10 @@ impl ContentHash {
         self.unordered == other.unordered
     }
 
+    /// The hashes of a value that has no order but that of its bytes, from a hash of those.
     #[inline]
-    pub(crate) fn of(number: u64) -> Self {
+    #[doc(hidden)]
+    pub fn of(number: u64) -> Self {
         ContentHash { exact: number, unordered: number }
     }
 

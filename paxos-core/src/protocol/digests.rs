@@ -19,6 +19,11 @@ pub struct LogDigest {
 }
 
 impl LogDigest {
+    /// The first slot that is not applied.
+    pub fn next(&self) -> Slot {
+        self.next
+    }
+
     /// The hash of all values since the cluster has switched to version 2 of the framework.
     pub fn values(&self) -> u64 {
         self.values
@@ -36,9 +41,9 @@ pub struct StateDigest {
 }
 
 impl StateDigest {
-    /// The digest of a state before slot `next`, from a hash that all equal states have.
-    pub fn of_hash(next: Slot, hash: u64) -> Self {
-        StateDigest { next, bytes: hash, content: Some(ContentHash::of(hash)) }
+    /// The digest of a database before slot `next`, from the checksum and the hash of its export.
+    pub fn of_export(next: Slot, checksum: u32, content: ContentHash) -> Self {
+        StateDigest { next, bytes: checksum.into(), content: Some(content) }
     }
 }
 

@@ -90,6 +90,14 @@ pub enum Input {
     /// Whether the replica of this node applies no commands, whatever its log does. A slow log then
     /// does not excuse [`DiskCondition::Stalled`](crate::protocol::local::DiskCondition::Stalled).
     ReplicaStuck(bool),
+    /// Whether the replica has stopped serving because its state differs from others. The node then
+    /// offers no snapshot to its peers.
+    #[doc(hidden)]
+    ReplicaDiffers(bool),
+    /// An operator replaces the state of this node by that of this peer. Until `None` follows, the
+    /// node fetches only a snapshot of that peer that covers all slots below this one.
+    #[doc(hidden)]
+    FetchKeptState(Option<(NodeId, Slot)>),
     /// The stored exports after which the disk has the whole log, oldest first. Peers can fetch
     /// them, but unlike [`LocalMessage::SnapshotsStored`] they keep no values in memory.
     Exports(Vec<Manifest>),

@@ -12,7 +12,7 @@ use crate::legacy::migrated::MigratedBatch;
 use crate::protocol::announcement::Announcement;
 use crate::protocol::drops::DropEntry;
 use crate::protocol::key_limits::KeyLimitsChange;
-use crate::protocol::value::Batch;
+use crate::protocol::value::{Batch, Value};
 
 /// What the bytes of a batch are.
 #[derive(Debug)]
@@ -56,6 +56,8 @@ pub enum ClusterEntry {
     /// Like `Announce`, with a new seed for the random bytes of the service. A leader proposes it
     /// instead if the cluster requires [`FrameworkVersion::V5`], and so switches the log to that.
     AnnounceWithSeed(Announcement, Seed),
+    /// After this slot, every running replica hashes its live state for its peers.
+    Compare,
 }
 
 impl ClusterEntry {
@@ -63,7 +65,7 @@ impl ClusterEntry {
     pub fn since(&self) -> FrameworkVersion {
         match self {
             Self::Upgrade(version) => *version,
-            Self::AnnounceWithSeed(..) => FrameworkVersion::V5,
+            Self::AnnounceWithSeed(..) | Self::Compare => FrameworkVersion::V5,
             Self::Drops(_) => FrameworkVersion::V4,
             Self::Migrated(_) | Self::Announce(_) | Self::Lease(_) | Self::KeyLimits(_) => {
                 FrameworkVersion::V2
@@ -77,6 +79,12 @@ impl ClusterEntry {
             Self::Announce(announced) | Self::AnnounceWithSeed(announced, _) => Some(announced),
             _ => None,
         }
+    }
+
+    /// The entry that a value is, if this program supports it.
+    pub fn of(value: &Value) -> Option<Self> {
+        let Value::Commands(batch) = value else { return None };
+        Self::decode(&batch.bytes)
     }
 
     /// The bytes for a batch.

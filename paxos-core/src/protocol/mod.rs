@@ -1,6 +1,7 @@
 //! What the roles exchange: values, messages, log records, and the inputs and effects of a role.
 
 pub mod announcement;
+pub(crate) mod comparison;
 pub mod digests;
 pub mod drops;
 pub mod effect;

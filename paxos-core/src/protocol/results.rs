@@ -48,7 +48,7 @@ pub struct ResultPoint {
 }
 
 /// The hashes of one state.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct StateHash {
     /// Of its snapshot. The order of a `HashMap` or a new field changes it.
     pub(crate) bytes: u64,

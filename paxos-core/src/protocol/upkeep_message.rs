@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::base::version::FrameworkVersion;
 use crate::cluster::membership::Configurations;
+use crate::protocol::comparison::StateReport;
 use crate::protocol::digests::Digests;
 use crate::protocol::drops::{DropEntry, DropMessage};
 use crate::protocol::fork::Fork;
@@ -66,6 +67,8 @@ pub enum UpkeepMessage {
     Drops(DropMessage),
     /// To the leader: propose this entry. The sender repeats it until the entry is chosen.
     ProposeDrop(DropEntry),
+    /// To a replica: the hashes of the live state of the sender. It is sent every second.
+    State(StateReport),
 }
 
 impl UpkeepMessage {
@@ -83,6 +86,7 @@ impl UpkeepMessage {
             | Self::Surveyed(_)
             | Self::Drops(_)
             | Self::ProposeDrop(_) => FrameworkVersion::V4,
+            Self::State(_) => FrameworkVersion::V5,
         }
     }
 }

@@ -123,6 +123,12 @@ pub struct SnapshotSync {
     declined: BTreeMap<NodeId, Time>,
     #[serde(default)]
     awaits_log_until: Time,
+    /// See [`Input::ReplicaDiffers`].
+    #[serde(default)]
+    withholds_snapshots: bool,
+    /// See [`Input::FetchKeptState`].
+    #[serde(default)]
+    kept_state: Option<(NodeId, Slot)>,
     dropped: u64,
 }
 
@@ -168,6 +174,8 @@ impl SnapshotSync {
             exports: Vec::new(),
             declined: BTreeMap::new(),
             awaits_log_until: Time(0),
+            withholds_snapshots: false,
+            kept_state: None,
             dropped: 0,
         }
     }
@@ -192,9 +200,21 @@ impl SnapshotSync {
         self.newest().is_some_and(|newest| newest.end >= end)
     }
 
-    /// Whether a slot below `end` is neither in the log nor in a snapshot of this node.
+    /// Whether a slot below `end` is neither in the log nor in a snapshot of this node. The log is
+    /// of no use to a replica whose state is replaced.
     fn needs(&self, end: Slot) -> bool {
-        self.next < end && !self.covers(end)
+        let is_useful = self.kept_state.map_or(self.next < end, |(_, kept_end)| kept_end <= end);
+        is_useful && !self.covers(end)
+    }
+
+    fn on_kept_state(&mut self, now: Time, kept_state: Option<(NodeId, Slot)>) {
+        if std::mem::replace(&mut self.kept_state, kept_state) != kept_state {
+            self.fetching = None;
+            self.partial = None;
+        }
+        if let Some((peer, end)) = kept_state {
+            self.on_missing_slots(now, peer, end);
+        }
     }
 
     /// A peer has trimmed the slots that the learner requested, and offers a snapshot. If a part of
@@ -298,7 +318,7 @@ impl SnapshotSync {
 
     /// Sends a chunk of the requested snapshot, or the first chunk of the newest one.
     fn on_fetch_chunk(&mut self, to: NodeId, end: Slot, offset: u64, out: &mut Vec<Effect>) {
-        let Some(newest) = self.newest() else { return };
+        let Some(newest) = self.newest().filter(|_| !self.withholds_snapshots) else { return };
         let files =
             self.exports.iter().chain(&self.stored).filter(|manifest| !manifest.is_unexported());
         let asked = files.clone().find(|stored| stored.end == end).map(|stored| (stored, offset));
@@ -348,6 +368,10 @@ impl SnapshotSync {
         bytes: bytes::Bytes,
         out: &mut Vec<Effect>,
     ) {
+        // The kept node sends an earlier snapshot until it has saved the right one.
+        if self.kept_state.is_some() && !self.needs(snapshot.end) {
+            return;
+        }
         let end = offset.saturating_add(bytes.len() as u64);
         let valid = !bytes.is_empty()
             && end <= snapshot.bytes
@@ -474,7 +498,9 @@ impl Role for SnapshotSync {
                 }
             },
             Input::Message(_, Message::Local(message)) => match message {
-                LocalMessage::MissingSlots { peer, end } => self.on_missing_slots(now, peer, end),
+                LocalMessage::MissingSlots { peer, end } if self.kept_state.is_none() => {
+                    self.on_missing_slots(now, peer, end)
+                }
                 LocalMessage::PartialSnapshot { snapshot, offset } => {
                     self.on_partial_snapshot(now, snapshot, offset)
                 }
@@ -487,13 +513,17 @@ impl Role for SnapshotSync {
                 // The log may have caught up in the meantime.
                 LocalMessage::Advanced { next, .. } => {
                     self.next = self.next.max(next);
-                    self.drop_below(next);
+                    if self.kept_state.is_none() {
+                        self.drop_below(next);
+                    }
                 }
                 _ => {}
             },
             Input::Message(..) | Input::Timeout => {}
             Input::Measured(measured) => return self.on_measured(now, &measured),
             Input::Exports(exports) => return self.on_exports(&exports),
+            Input::ReplicaDiffers(differs) => return self.withholds_snapshots = differs,
+            Input::FetchKeptState(kept_state) => self.on_kept_state(now, kept_state),
             _ => return,
         }
         self.on_time(now, out);

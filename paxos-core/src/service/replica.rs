@@ -420,6 +420,7 @@ impl<S: StateMachine> Replica<S> {
                 self.keys.change_limits(change);
                 self.run_entry(slot, batch, ClusterEntry::Upgrade(since))
             }
+            ClusterEntry::Compare => self.run_entry(slot, batch, ClusterEntry::Upgrade(since)),
             ClusterEntry::Drops(entry) => {
                 let applied = self.run_tick(slot, batch);
                 if let DropEntry::Verdict { slot, drops: Some(index), .. } = entry {

@@ -20,6 +20,8 @@ pub(super) struct Condition {
     pub(super) disk: DiskCondition,
     /// Whether the replica may not run its next slot.
     pub(super) awaits_slot: bool,
+    /// Whether the replica has stopped serving, because its state differs from others.
+    pub(super) differs: bool,
     /// The call at the last reading, and for how long it has lasted.
     call: Option<(u64, Duration)>,
     read_at: Time,
@@ -34,6 +36,7 @@ impl Condition {
             blocked_after,
             disk: healthy,
             awaits_slot: false,
+            differs: false,
             call: None,
             read_at: Time(0),
             reported: healthy,
@@ -64,7 +67,8 @@ impl Condition {
             out.push(UpkeepEffect::Blocked(!was_blocked));
         }
         // In these cases too, the node completes no commands and another one should lead.
-        let is_stuck = readings.has_stopped || self.is_blocked() || self.awaits_slot;
+        let is_stuck =
+            readings.has_stopped || self.is_blocked() || self.awaits_slot || self.differs;
         if std::mem::replace(&mut self.is_replica_stuck, is_stuck) != is_stuck {
             out.push(UpkeepEffect::Roles(Input::ReplicaStuck(is_stuck)));
         }

@@ -32,6 +32,13 @@ pub struct Divergence {
     evidence: Evidence,
 }
 
+impl Divergence {
+    /// Whether a comparison of the live states could prove a difference.
+    pub(super) fn may_change_state(&self) -> bool {
+        self.subject != DivergedPart::Values && self.evidence != Evidence::Order
+    }
+}
+
 /// What differs between two replicas.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
@@ -78,6 +85,17 @@ impl DivergenceCheck {
     pub fn on_restored(&mut self, digest: LogDigest) {
         self.history = [digest].into();
         self.own.log = [digest].into();
+    }
+
+    /// A fetched state has replaced the replica, so the differences of the old one have ended.
+    pub(super) fn on_replaced(&mut self) {
+        self.own.states.clear();
+        self.found.clear();
+    }
+
+    /// The same has happened on a peer.
+    pub(super) fn forget(&mut self, peer: NodeId) {
+        self.found.retain(|(node, _), _| *node != peer);
     }
 
     /// The replica has applied one slot.

@@ -4,6 +4,7 @@
 //! |---|---|---|
 //! | dates | own clock, dates of peers, applied date | date to peers; announcement with a seed |
 //! | hashes | digests of the replica, of snapshots and of peers | digests to peers; alarm |
+//! | live states | their digests; orders to keep one | report to peers; stop; comparison; copy |
 //! | priorities | measurements, priorities of peers | priority to peers and roles |
 //! | timers and lease | measurements, replicated lease | both to the roles; change of the lease |
 //! | framework version | offers of peers, applied version | question; switch; format of the log |
@@ -14,7 +15,9 @@
 
 mod allowance;
 pub(crate) mod announcer;
+pub(crate) mod comparison;
 pub(crate) mod condition;
+mod differences;
 pub(crate) mod divergence;
 mod drop_relay;
 pub(crate) mod lease_tuner;
@@ -38,6 +41,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use self::comparison::StateComparison;
 use self::condition::Condition;
 use self::routing::Duty;
 use crate::base::ids::{Ballot, NodeId, Slot, Time};
@@ -45,6 +49,7 @@ use crate::base::seed::Seed;
 use crate::base::version::FrameworkVersion;
 use crate::cluster::formation::refuses_clients;
 use crate::protocol::announcement::ServiceTypes;
+use crate::protocol::comparison::OpenDifference;
 use crate::protocol::drops::DropEntry;
 use crate::protocol::effect::{Input, LeaderChange, MembershipStatus};
 use crate::protocol::local::{DiskCondition, LocalMessage};
@@ -91,6 +96,12 @@ pub struct UpkeepOptions {
     pub blocked_after: Duration,
     /// Whether the cluster has begun with its founder as the only voter. Default: false.
     pub is_of_formation: bool,
+    /// See `Replica::program_hash`. Default: 0.
+    pub program_hash: u64,
+    /// The difference that the last run of the replica has stored. Default: none.
+    pub difference: Option<OpenDifference>,
+    /// Whether the replica serves although it differs from others. Default: false.
+    pub allows_differences: bool,
 }
 
 impl UpkeepOptions {
@@ -109,6 +120,9 @@ impl UpkeepOptions {
             suspect_after: Duration::from_millis(250),
             blocked_after: condition::BLOCKED_AFTER,
             is_of_formation: false,
+            program_hash: 0,
+            difference: None,
+            allows_differences: false,
         }
     }
 }
@@ -122,6 +136,8 @@ pub struct Upkeep {
     members: MembershipStatus,
     announcer: Announcer,
     divergence: DivergenceCheck,
+    /// `None` on a witness.
+    comparison: Option<StateComparison>,
     tuner: LeaseTuner,
     upgrader: Upgrader,
     condition: Condition,
@@ -161,11 +177,19 @@ impl Upkeep {
         let mut status = UpkeepStatus::new(me, stored, initial_lease);
         status.holds_upgrade = upgrader.holds();
         status.replica = replica;
-        Upkeep {
+        let comparison = replica.map(|replica| {
+            let UpkeepOptions { program_hash, difference, .. } = options;
+            let mut comparison =
+                StateComparison::new(me, incarnation, program_hash, replica.next, difference);
+            comparison.set_members(&members.configurations.newest().1);
+            comparison
+        });
+        let mut upkeep = Upkeep {
             status,
             members,
             announcer: Announcer::new(options.types.clone()),
             divergence,
+            comparison,
             tuner: LeaseTuner::new(initial_lease),
             upgrader,
             condition: Condition::new(options.blocked_after),
@@ -180,7 +204,12 @@ impl Upkeep {
             for_gateway: Vec::new(),
             drop_entries: BTreeMap::new(),
             options,
+        };
+        // The gateway reads the status before the first input.
+        if let Some(comparison) = &upkeep.comparison {
+            upkeep.status.comparison = comparison.status(Time(0), upkeep.may_stop());
         }
+        upkeep
     }
 
     /// Handles one input, performs all that is due, and appends the effects to `out`. The first
@@ -190,7 +219,7 @@ impl Upkeep {
     /// its first command has the date. A cluster that forms is the exception: it takes no commands,
     /// and its learners need the leader for their rejoin.
     pub fn handle(&mut self, readings: Readings, input: UpkeepInput, out: &mut Vec<UpkeepEffect>) {
-        self.upgrader.set_waiting(readings.has_outdated_backup);
+        self.upgrader.set_waiting(readings.has_outdated_backup || self.holds_switch());
         self.on_input(readings, input, out);
         let reports = self.report_at <= readings.now;
         if reports {
@@ -235,6 +264,9 @@ impl Upkeep {
             UpkeepInput::Message(from, message) => self.on_message(readings, from, message, out),
             UpkeepInput::Leader(change) => self.on_leader_change(readings.now, change),
             UpkeepInput::Members(members) => {
+                if let Some(comparison) = &mut self.comparison {
+                    comparison.set_members(&members.configurations.newest().1);
+                }
                 self.members = members;
                 self.find_turn();
             }
@@ -246,7 +278,7 @@ impl Upkeep {
             UpkeepInput::Refused(_) => {}
             UpkeepInput::Announced(slot) => self.announcer.on_slot(slot),
             UpkeepInput::Stamps { stamp, at } => self.announcer.on_stamps(stamp, at),
-            UpkeepInput::Applied(report) => self.on_applied(readings, *report),
+            UpkeepInput::Applied(report) => self.on_applied(readings, *report, out),
             UpkeepInput::Keys(usage) => self.status.keys = Some(*usage),
             UpkeepInput::Snapshot(digest) => self.divergence.on_snapshot(digest),
             UpkeepInput::UnreadableSnapshot(why) => {
@@ -258,6 +290,7 @@ impl Upkeep {
                 let is_stalled = condition == DiskCondition::Stalled;
                 out.push(UpkeepEffect::Roles(Input::LogStalled(is_stalled)));
             }
+            UpkeepInput::Comparison(input) => self.on_comparison_input(readings.now, input, out),
             UpkeepInput::Drops(output) => self.relay(readings, output, out),
             UpkeepInput::FormatStored(version) => self.status.stored = version,
         }
@@ -274,11 +307,8 @@ impl Upkeep {
             UpkeepMessage::Date(date) => {
                 self.announcer.on_report(readings.now, readings.date, from, date);
             }
-            UpkeepMessage::Digests(digests) => {
-                let found = self.divergence.on_report(from, &digests);
-                out.extend(found.into_iter().map(UpkeepEffect::Diverged));
-                self.list_alarms();
-            }
+            UpkeepMessage::Digests(digests) => self.on_digests(from, &digests, out),
+            UpkeepMessage::State(report) => self.on_state_report(readings.now, from, report, out),
             UpkeepMessage::Priority { priority, reaches_quorum } => {
                 let input = Input::Priority { node: from, priority, reaches_quorum };
                 out.push(UpkeepEffect::RolesIfIdle(input));
@@ -311,10 +341,19 @@ impl Upkeep {
         self.for_gateway.push(change);
     }
 
-    fn on_applied(&mut self, readings: Readings, report: ReplicaReport) {
+    fn on_applied(
+        &mut self,
+        readings: Readings,
+        report: ReplicaReport,
+        out: &mut Vec<UpkeepEffect>,
+    ) {
         let ReplicaReport { slots, summary } = report;
         if let Some(digest) = slots.restored {
+            self.divergence.on_replaced();
             self.divergence.on_restored(digest);
+        }
+        if let Some(comparison) = &mut self.comparison {
+            comparison.on_applied(slots.restored.map(|digest| digest.next), summary.next, out);
         }
         for digest in slots.digests {
             self.divergence.on_applied(digest);
@@ -343,6 +382,8 @@ impl Upkeep {
             _ => None,
         };
         self.list_alarms();
+        // A peer must know that the state was replaced before it compares the digests.
+        self.report_state(readings, out);
         let digests = self.divergence.report().map(UpkeepMessage::Digests);
         for peer in self.peers() {
             out.push(UpkeepEffect::Send(peer, UpkeepMessage::Date(readings.date)));

@@ -17,11 +17,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use super::comparison::ComparisonInput;
 use super::replica_report::ReplicaReport;
 use crate::base::ids::{NodeId, Slot, Time};
 use crate::base::version::FrameworkVersion;
 use crate::cluster::measurements::{LinkMeasurement, Measurements};
 use crate::drops::output::DropOutput;
+use crate::protocol::comparison::OpenDifference;
 use crate::protocol::digests::StateDigest;
 use crate::protocol::effect::{Effect, Input, LeaderChange, MembershipStatus};
 use crate::protocol::key_limits::KeyUsage;
@@ -95,6 +97,8 @@ pub enum UpkeepInput {
         /// The time by the clock of the roles.
         at: Time,
     },
+    /// From the replica or an operator, about the comparison of live states.
+    Comparison(ComparisonInput),
     /// From the replica, about commands that fail.
     Drops(DropOutput),
 }
@@ -155,6 +159,14 @@ pub enum UpkeepEffect {
     ReportHistory(NodeId),
     /// To the operator: this node and a peer differ.
     Diverged(Divergence),
+    /// To the operator, and to the replica, which stores it: the live state provably differs from
+    /// others, or agrees again.
+    Difference(Option<OpenDifference>),
+    /// To the replica: apply no further slot, or continue. It answers the first with
+    /// [`ComparisonInput::Paused`].
+    Pause(bool),
+    /// To the snapshot store: save the present state, as for an operator.
+    TakeSnapshot,
     /// To the operator: a call into the service does not return, or has returned at last.
     Blocked(bool),
 }
@@ -180,6 +192,7 @@ pub(super) enum Duty {
     Date,
     Framework,
     Setting,
+    Comparison,
     FirstBatch,
 }
 

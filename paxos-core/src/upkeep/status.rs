@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use thiserror::Error;
 
+use super::comparison::ComparisonStatus;
 use super::replica_report::ReplicaSummary;
 use super::routing::Duty;
 use crate::base::ids::{Ballot, NodeId, Slot};
@@ -48,6 +49,8 @@ pub struct UpkeepStatus {
     pub is_blocked: bool,
     /// The alarms about the replica, as text.
     pub alarms: Vec<String>,
+    /// Whether the live state differs from those of the peers.
+    pub comparison: ComparisonStatus,
     pub(super) date_error: Option<DateError>,
     pub(super) drops: Arc<DropStatus>,
 }
@@ -106,6 +109,7 @@ impl UpkeepStatus {
             turn: None,
             is_blocked: false,
             alarms: Vec::new(),
+            comparison: ComparisonStatus::default(),
             date_error: None,
             drops: Arc::default(),
         }

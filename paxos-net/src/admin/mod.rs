@@ -8,4 +8,5 @@ mod changes;
 pub(crate) mod drops;
 pub(crate) mod founding;
 pub(crate) mod rejoin;
+pub(crate) mod replicas;
 pub(crate) mod settings;

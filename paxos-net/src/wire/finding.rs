@@ -157,6 +157,8 @@ pub enum Symptom {
     DifferencesAllowed,
     /// A continuous backup runs an earlier release, so the cluster does not switch.
     BackupOutdated,
+    /// The state of the replica provably differs from others, so it has stopped serving.
+    ReplicaDiffers,
 
     // Only `doctor` finds the following symptoms. No node sends them.
     /// The list of peers leads to more than one cluster.
@@ -202,11 +204,11 @@ impl HealthFinding {
         HealthFinding { symptom, severity: symptom.severity(), node, text, progress: None }
     }
 
-    /// Whether the node applies no commands, because a call into its service does not return or a
-    /// hook ends each attempt at a slot. A repeat of a call at this node does not help.
+    /// Whether the node serves no calls because of its service: a call into it does not return, a
+    /// hook ends each attempt at a slot, or its state differs. A repeat at this node does not help.
     #[doc(hidden)]
     pub fn is_stuck_service(&self) -> bool {
-        matches!(self.symptom, Symptom::Blocked | Symptom::HookFails)
+        matches!(self.symptom, Symptom::Blocked | Symptom::HookFails | Symptom::ReplicaDiffers)
             && self.severity >= Severity::Unready
     }
 
@@ -257,6 +259,7 @@ impl Symptom {
         Self::HookFails,
         Self::Forming,
         Self::DifferencesAllowed,
+        Self::ReplicaDiffers,
     ];
 
     fn severity(self) -> Severity {
@@ -275,7 +278,7 @@ impl Symptom {
             | HookFails | Other => Severity::Fault,
             DiskStalled | DiskFull | Behind | Starting => Severity::Unreliable,
             Down | Forked | DiskHung | CutOff | NoLeader | Rejoining | FarBehind | FormerLife
-            | AwaitsVerdict | Forming => Severity::Unready,
+            | AwaitsVerdict | Forming | ReplicaDiffers => Severity::Unready,
             Blocked => Severity::Stuck,
         }
     }

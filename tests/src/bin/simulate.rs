@@ -261,6 +261,7 @@ impl Sums {
             slots_from_disk,
             promises_from_disk,
             hash_reports,
+            state_reports,
             blocked_services,
             planned_steps: _,
             closed_ports,
@@ -277,7 +278,8 @@ impl Sums {
         format!(
             "{} runs with the latest framework, {keys} idempotency keys, {repeated_keys} repeats \
              of them, {} quiet hours, {late_batches} late batches, {direct_snapshots} snapshots \
-             encoded directly, {hash_reports} reports of hashes, {closed_ports} of closed ports; \
+             encoded directly, {hash_reports} reports of hashes, {state_reports} of live states, \
+             {closed_ports} of closed ports; \
              {slots_from_disk} slots and {promises_from_disk} pages of promises read from disk; \
              {strandings} leaders with stranded batches, {refused_copies} copies refused after an \
              expiry, {old_disks} disks rolled back, {stopped_at_forks} nodes stopped at a fork, \

@@ -18,6 +18,7 @@ mod command_line;
 mod compiler_messages;
 mod database;
 mod deletion;
+mod differing_replicas;
 mod displays;
 mod doctor;
 mod drop_reports;

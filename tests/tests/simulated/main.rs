@@ -7,6 +7,7 @@ mod catching_up;
 mod changed_results;
 mod database;
 mod deadly_calls;
+mod differing_replicas;
 mod distant_clients;
 mod drop_files;
 mod eviction;

@@ -91,6 +91,7 @@ fn two_hundred_seeds_pass_all_checks() {
     reports.iter().for_each(|report| counts += report.counts);
     assert!(counts.repeated_keys > 50, "{counts:?}");
     assert!(counts.direct_snapshots > 1000 && counts.hash_reports > 1000, "{counts:?}");
+    assert!(counts.state_reports > 1000, "{counts:?}");
     assert!(counts.closed_ports > 1000, "{counts:?}");
     // Only a few runs in a hundred have a late batch.
     let mut further_seeds = SEEDS..2 * SEEDS;

@@ -61,6 +61,10 @@ impl CopyListener for Output {
         Output::message(self, text);
     }
 
+    fn warning(&self, text: &str) {
+        Output::warning(text);
+    }
+
     fn begin_step(&self, step: String, total: Option<u64>) -> Box<dyn Fn(usize) + Send> {
         let progress = Progress::start(self, step, total);
         Box::new(move |bytes| progress.add(bytes))

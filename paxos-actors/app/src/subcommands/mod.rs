@@ -21,6 +21,7 @@ pub mod members;
 pub mod migrate;
 pub(crate) mod node_setup;
 mod quorums;
+pub(crate) mod replicas;
 pub mod serve;
 pub mod snapshot;
 pub mod status;

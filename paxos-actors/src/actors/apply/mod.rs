@@ -176,6 +176,11 @@ impl ApplyActor {
             ApplyInput::Hashed { next, hash } => {
                 return self.applier.on_hashed(next, hash, &mut self.node);
             }
+            ApplyInput::Difference(difference) => return self.applier.store_difference(difference),
+            ApplyInput::Pause(is_paused) => {
+                self.applier.set_paused(is_paused, &mut self.node);
+                batches = self.perform(Vec::new())?;
+            }
             ApplyInput::Effects(effects) => batches = self.perform(effects)?,
             ApplyInput::RequestSnapshot if self.router.snapshots.needs_repair() => {
                 self.snapshot_schedule().request_again();

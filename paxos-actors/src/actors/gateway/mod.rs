@@ -139,15 +139,17 @@ impl GatewayActor {
     /// Reads what the other actors publish, and passes the whole condition to the table.
     fn update_condition(&mut self, now: Time) {
         let Router { backpressure, upkeep, forks, .. } = &*self.router;
+        let upkeep = upkeep.status();
         // Commands that stay in the gateway during a hold (see `docs/internals/drops.md`) have a
         // certain outcome.
         self.condition.log_capacity = match backpressure.cluster_capacity() {
-            LogCapacity::Open if upkeep.awaits_slot() => LogCapacity::Stalled,
+            LogCapacity::Open if upkeep.drops().awaits_slot() => LogCapacity::Stalled,
             capacity => capacity,
         };
         self.condition.is_database_short = backpressure.database_space() >= DiskSpace::Short;
         self.condition.is_encoding = now < backpressure.encoding_until();
         self.condition.has_forked |= forks.has_stopped();
+        self.condition.differs = upkeep.comparison.has_stopped;
         self.request_table.set_condition(now, &self.condition);
     }
 

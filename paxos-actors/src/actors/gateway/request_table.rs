@@ -126,8 +126,8 @@ impl RequestTable {
             return;
         }
         let before = std::mem::replace(&mut self.condition, condition.clone());
-        if condition.has_forked && !before.has_forked {
-            self.refuse_waiting(|_| true);
+        if (condition.has_forked && !before.has_forked) || (condition.differs && !before.differs) {
+            self.refuse_waiting(|pending| condition.has_forked || pending.call.uses_service());
             self.actions.push(GatewayAction::RejectWatchers(condition.reach));
         }
     }

@@ -4,12 +4,13 @@ use std::sync::mpsc::sync_channel;
 use std::thread;
 
 use actix::Recipient;
-use paxos_core::internal::{Manifest, Restored, SnapshotSchedule};
+use paxos_core::internal::{Manifest, Restored, SnapshotSchedule, StateHash};
 use paxos_core::{LocalMessage, Slot, Value};
 
 use super::NodeStore;
 use crate::actors::snapshot_store::creation::LiveState;
 use crate::actors::snapshot_store::{SnapshotKind, SnapshotStore, StoreJob};
+use crate::applier::results::hash_copy;
 use crate::applier::store::StateStore;
 use crate::database::progress::ProgressScope;
 use crate::log::Snapshots;
@@ -56,17 +57,35 @@ impl MemoryStore {
     }
 
     /// Runs work on the whole live state. It can take longer than a call that counts as blocked.
-    fn pause_for(&self, work: impl FnOnce()) {
+    fn pause_for<T>(&self, work: impl FnOnce() -> T) -> T {
         let is_excused = self.router.upkeep.step().is_some();
         if is_excused {
             self.router.upkeep.become_idle();
         }
         self.router.backpressure.begin_encoding();
-        work();
+        let result = work();
         self.router.backpressure.end_encoding(&self.router.clock);
         if is_excused {
             self.router.upkeep.begin_step();
         }
+        result
+    }
+
+    /// Lets the snapshot store decode and hash a large state while it is encoded. That thread has
+    /// the memory for a second state, and no whole encoding is needed.
+    fn hash_streamed(&self, replica: &dyn AnyReplica) -> Option<StateHash> {
+        let jobs = self.jobs.as_ref()?;
+        replica.snapshot_encoder().filter(|encoder| encoder.bytes() > LARGE_BYTES)?;
+        let (mut to, mut from) = pipe();
+        let (send_hash, hashed) = sync_channel(1);
+        let hash_stream = replica.stream_hasher();
+        jobs.do_send(StoreJob(Box::new(move |_| {
+            send_hash.send(hash_stream(&mut from)).ok();
+            Ok(())
+        })));
+        let is_complete = replica.write_state(&mut to);
+        drop(to);
+        hashed.recv().ok()?.filter(|_| is_complete)
     }
 
     /// Begins a snapshot of the live state.
@@ -113,12 +132,16 @@ impl StateStore for MemoryStore {
     ) -> Result<(), ApplyError> {
         let Some(values) = schedule.due() else { return Ok(()) };
         let is_current = values.last().is_none_or(|(last, _)| last.next() == replica.next());
-        let turn = self.router.upkeep.status().turn;
+        let upkeep = self.router.upkeep.status();
+        let turn = upkeep.turn;
+        // A replay may not lead to a state that differs. A backup or a peer must get that state.
+        let is_disputed = upkeep.comparison.is_disputed();
+        drop(upkeep);
         let snapshots = &self.router.snapshots;
-        let needs_repair = snapshots.needs_repair();
+        let needs_live_state = snapshots.needs_repair() || is_disputed;
         // A difference stays visible only if later snapshots build on the live state.
-        let replaces_file = needs_repair || snapshots.differs_from_live();
-        let uses_live_state = is_current && (schedule.encodes_live_state(turn) || needs_repair);
+        let replaces_file = needs_live_state || snapshots.differs_from_live();
+        let uses_live_state = is_current && (schedule.encodes_live_state(turn) || needs_live_state);
         if !uses_live_state {
             self.router.send_to_snapshot_store(SnapshotInput::Create { values, state: None });
         } else if schedule.has_small_state() {
@@ -127,6 +150,12 @@ impl StateStore for MemoryStore {
             self.pause_for(|| self.save_live(replica, values, replaces_file));
         }
         Ok(())
+    }
+
+    fn hash_live_state(&mut self, replica: &mut dyn AnyReplica) -> Option<StateHash> {
+        self.pause_for(|| {
+            self.hash_streamed(replica).or_else(|| hash_copy(&replica.copy_state(usize::MAX)?))
+        })
     }
 
     fn replace(

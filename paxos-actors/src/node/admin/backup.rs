@@ -71,6 +71,10 @@ impl CopyListener for LoggedProgress {
         tracing::info!(target: LOG_TARGET, "{text}");
     }
 
+    fn warning(&self, text: &str) {
+        tracing::warn!(target: LOG_TARGET, "{text}");
+    }
+
     fn begin_step(&self, step: String, _: Option<u64>) -> Box<dyn Fn(usize) + Send> {
         self.message(&step);
         Box::new(|_| ())

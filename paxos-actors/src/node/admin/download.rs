@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use paxos_core::internal::ClusterId;
 use paxos_core::{NodeId, RestoreError, RoleKind, Slot};
-use paxos_net::{Client, ClientError};
+use paxos_net::{Client, ClientError, NodeStatus};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -92,7 +92,7 @@ impl SnapshotDownload {
                         "the snapshot of node {} is damaged: {why}; check the disk of that node",
                         node.0
                     );
-                    self.listener.message(&format!("warning: {why}"));
+                    self.listener.warning(&why);
                     repairing.extend((!failed.contains_key(&node)).then_some((node, needed)));
                     why
                 }
@@ -161,6 +161,22 @@ impl SnapshotDownload {
         Ok((BackupManifest::new(self.cluster, end.0 - 1, bytes, !self.without_quorum), copy))
     }
 
+    /// Only an operator who names a node gets a state that differs from others.
+    async fn status_if_usable(
+        &self,
+        client: &Client,
+        node: NodeId,
+    ) -> Result<NodeStatus, AdminError> {
+        let report = client.status(node).await?;
+        if self.only.is_none() && differs(&report) {
+            let NodeId(node) = node;
+            return Err(AdminError::TryAgain(format!(
+                "the state of node {node} differs from others: to copy it, use --node {node}"
+            )));
+        }
+        Ok(report)
+    }
+
     /// Makes a node save a snapshot of every slot below `end`, and downloads it.
     async fn copy_from(
         &self,
@@ -169,7 +185,13 @@ impl SnapshotDownload {
         end: Slot,
         mut spool: Spool,
     ) -> Result<Spool, AdminError> {
+        self.status_if_usable(client, node).await?;
         save_snapshot(client, node, end, self.timeout, &*self.listener).await?;
+        // The snapshot of a large state takes a while, and may itself show a difference.
+        let report = self.status_if_usable(client, node).await?;
+        if !report.differing.is_empty() {
+            self.listener.warning(&open_difference(&report));
+        }
         let chunk_at = async |end, offset| {
             let deadline = Instant::now() + self.timeout.max(client.timeout());
             loop {
@@ -194,6 +216,21 @@ impl SnapshotDownload {
             (_, chunk) = chunk_at(Some(snapshot.end), offset).await?;
         }
     }
+}
+
+/// Whether the state of this node provably differs from others.
+fn differs(report: &NodeStatus) -> bool {
+    report.differing.contains(&report.node)
+}
+
+fn open_difference(report: &NodeStatus) -> String {
+    let names = Vec::from_iter(report.differing.iter().map(|node| format!("node {}", node.0)));
+    format!(
+        "the replicas have different states, and `status` names {}. This copy has the \
+         state of node {}",
+        names.join(" and "),
+        report.node.0
+    )
 }
 
 fn cannot_store(error: io::Error) -> AdminError {
@@ -284,7 +321,7 @@ async fn most_advanced(
         .filter(|report| report.hosts.contains(&RoleKind::Learner))
         .filter(|report| !failed.contains_key(&report.node))
         .filter(|report| only.is_none_or(|only| only == report.node));
-    let most = replicas.max_by_key(|report| report.next);
+    let most = replicas.max_by_key(|report| (!differs(report), report.next));
     let none = || match only {
         Some(node) => format!("node {} does not answer or stores no state", node.0),
         None if !failed.is_empty() => Vec::from_iter(failed.values().cloned()).join("\n"),

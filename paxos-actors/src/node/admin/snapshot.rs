@@ -18,8 +18,11 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Learns how far a snapshot or its copy is.
 pub trait CopyListener: Send + Sync {
-    /// A warning, or a line about a long wait.
+    /// A line about a step or a long wait.
     fn message(&self, text: &str);
+
+    /// A problem that does not prevent the copy.
+    fn warning(&self, text: &str);
 
     /// A step with this many bytes begins. It ends when the result is dropped, which gets the size
     /// of each part until then.

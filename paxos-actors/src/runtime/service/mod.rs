@@ -8,6 +8,7 @@ mod timed;
 pub(crate) mod watch;
 
 use std::any::Any;
+use std::io::{Read, Write};
 use std::thread;
 use std::time::Duration;
 
@@ -16,8 +17,8 @@ use paxos_core::internal;
 use paxos_core::internal::{
     Applied, ChangedResults, CommandPlace, CommandVariants, DropHistory, Lineage, LogDigest,
     OverdueTimer, Replica, ReplicaSummary, Restored, ResultTypes, ServiceTypes, SlotResult,
-    SnapshotEncoder, SnapshotSource, StateCopy, StateDigest, Undecodable, decode_request, marks,
-    service_of_snapshot,
+    SnapshotEncoder, SnapshotSource, StateCopy, StateDigest, StateHash, Undecodable,
+    decode_request, marks, service_of_snapshot,
 };
 use paxos_core::{
     Access, Configurations, FrameworkVersion, KeyLimits, KeyUsage, LocalMessage, Rejection,
@@ -44,6 +45,7 @@ pub(crate) struct AnyService {
     pub(crate) version: u32,
     pub(crate) types: fn() -> ServiceTypes,
     pub(crate) family: fn() -> u64,
+    pub(crate) program_hash: fn() -> u64,
     pub(crate) command_variants: fn() -> Option<CommandVariants>,
     pub(crate) check_command: fn(&[u8], u32) -> Result<(), Rejection>,
     pub(crate) from_snapshot: fn(Option<&[u8]>, Configurations) -> Restoration,
@@ -61,6 +63,7 @@ impl AnyService {
             version: S::VERSION,
             types: Replica::<Timed<S>>::types,
             family: Replica::<Timed<S>>::family,
+            program_hash: Replica::<Timed<S>>::program_hash,
             command_variants: internal::command_variants::<Timed<S>>,
             check_command: |command, version| {
                 panics::catch(|| Replica::<Timed<S>>::check_command(command, version))
@@ -178,6 +181,9 @@ pub trait AnyReplica: Any + Send {
     fn result_types(&self) -> ResultTypes;
     fn slot_result(&self) -> SlotResult;
     fn copy_state(&mut self, bytes_max: usize) -> Option<StateCopy>;
+    /// Returns whether the stream is complete.
+    fn write_state(&self, to: &mut dyn Write) -> bool;
+    fn stream_hasher(&self) -> fn(&mut dyn Read) -> Option<StateHash>;
     fn summary(&self) -> ReplicaSummary;
     fn key_limits(&self) -> KeyLimits;
     fn key_usage(&self) -> KeyUsage;
@@ -262,6 +268,14 @@ impl<S: StateMachine> AnyReplica for Replica<S> {
 
     fn copy_state(&mut self, bytes_max: usize) -> Option<StateCopy> {
         panics::catch(|| Replica::copy_state(self, bytes_max)).ok().flatten()
+    }
+
+    fn write_state(&self, to: &mut dyn Write) -> bool {
+        panics::catch(|| Replica::write_state(self, to)).unwrap_or(false)
+    }
+
+    fn stream_hasher(&self) -> fn(&mut dyn Read) -> Option<StateHash> {
+        |from| panics::catch(|| Self::hash_stream(from)).ok().flatten()
     }
 
     fn summary(&self) -> ReplicaSummary {

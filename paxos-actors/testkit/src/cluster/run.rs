@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use paxos_actors::internal::LoggedCommand;
+use paxos_actors::node::Symptom;
 use paxos_actors::{Client, NodeHandle};
 use paxos_core::internal::{Outcome, Replica, marks};
 use paxos_core::{Configurations, Membership, NodeId, Random, StateMachine};
@@ -202,7 +203,15 @@ impl Run<'_> {
         let injector = FaultInjector::new(&plan, &mut self.cluster, &mut self.random, &mut counts);
         injector.inject_faults().await.map_err(node_finding)?;
         has_faults.set(false);
-        self.await_recovery(&mut clients).await?;
+        if let Err(finding) = self.await_recovery(&mut clients).await {
+            // Replicas that differ stop serving, which explains a lack of progress.
+            let is_stuck = finding.kind == FindingKind::NoProgress;
+            return Err(if is_stuck {
+                self.check_alarms().await.err().unwrap_or(finding)
+            } else {
+                finding
+            });
+        }
         if !workload.clients.is_empty() && !self.state.has_commands() {
             let problem = "No command of a client has run, so nothing was checked. Print the \
                            errors of its calls, or look for the reason with `check`.";
@@ -302,6 +311,10 @@ impl Run<'_> {
             let details = details.map_err(|error| node_finding(format!("{node}: {error}")))?;
             if let Some(alarm) = details.alarms.first() {
                 return Err(node_finding(alarm.clone()));
+            }
+            let mut findings = details.findings.iter();
+            if let Some(found) = findings.find(|found| found.symptom == Symptom::ReplicaDiffers) {
+                return Err(node_finding(found.to_string()));
             }
         }
         Ok(())

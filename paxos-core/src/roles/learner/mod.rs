@@ -105,6 +105,9 @@ pub struct Learner {
     /// The fetches for the driver, at most one of each peer.
     #[serde(default)]
     log_fetches: BTreeMap<NodeId, LogFetch>,
+    /// See [`Input::ReplicaDiffers`].
+    #[serde(default)]
+    withholds_snapshots: bool,
     dropped: u64,
     alarms: u64,
 }
@@ -186,6 +189,7 @@ impl Learner {
             arrivals: ValueArrivals::default(),
             has_log_on_disk: false,
             log_fetches: BTreeMap::new(),
+            withholds_snapshots: false,
             dropped: 0,
             alarms: 0,
         }
@@ -508,6 +512,7 @@ impl Role for Learner {
             Input::Message(..) | Input::Timeout => {}
             Input::Measured(measured) => return self.arrivals.on_measured(now, &measured),
             Input::Logged(logged) if self.has_log_on_disk => return self.evict(&logged),
+            Input::ReplicaDiffers(differs) => return self.withholds_snapshots = differs,
             _ => return,
         }
         let before = self.next;

@@ -1,5 +1,7 @@
 //! Hashes the results of a replica, so that a later replay can be compared with them.
 
+use std::io::Read;
+
 use twox_hash::XxHash3_64;
 
 use super::Replica;
@@ -7,9 +9,10 @@ use crate::base::ids::Slot;
 use crate::encoding::layout::TypeLayout;
 use crate::encoding::survey::{ContentHash, Survey};
 use crate::protocol::results::{ResultTypes, SlotEvidence, SlotResult, StateHash};
+use crate::service::batch::encode;
 use crate::service::default_methods;
 use crate::service::state_machine::StateMachine;
-use crate::service::state_stream::depth_max;
+use crate::service::state_stream::{depth_max, read_state};
 
 /// An encoded state. Its hash takes longer than the encoding, so another thread can compute it.
 #[derive(Debug)]
@@ -55,6 +58,20 @@ impl<S: StateMachine> Replica<S> {
             SlotEvidence::Replies(TypeLayout::of::<S::Reply>())
         };
         ResultTypes { version: S::VERSION, state: TypeLayout::of::<S>(), slots }
+    }
+
+    /// A number that two programs share if other hashes of their states prove a difference.
+    pub fn program_hash() -> u64 {
+        XxHash3_64::oneshot(&encode(&(Self::types(), Self::result_types())))
+    }
+
+    /// Like [`StateCopy::hash`], for the bytes of [`Replica::write_state`]. `None` also if the
+    /// state cannot be decoded from a stream.
+    pub fn hash_stream(from: &mut dyn Read) -> Option<StateHash> {
+        let content =
+            ContentHash::of_named_fields(&read_state::<S>(from, u64::MAX)?).ok()?.unordered;
+        // Without an own form, equal bytes have equal content, so they need no hash of their own.
+        Some(StateHash { bytes: content, content, has_own_form: false })
     }
 
     /// The result of the slot that was applied last.

@@ -5,8 +5,8 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use paxos_core::internal::{
-    ClusterId, CommandPlace, Descent, FILTER_BYTES_MAX, FILTERS_MAX, HistoryMark, LeaseChange,
-    Life, Manifest, Operation, Outcome, Page, ResultRecord, payload,
+    ClusterId, CommandPlace, Descent, FILTER_BYTES_MAX, FILTERS_MAX, HistoryMark, KeepProgress,
+    LeaseChange, Life, Manifest, Operation, Outcome, Page, ResultRecord, payload,
 };
 use paxos_core::{
     FrameworkVersion, KeyLimitsChange, NodeId, Position, ReadLevel, Rejection, Slot, TopicFilter,
@@ -158,6 +158,9 @@ pub enum Call {
     /// Return hashes of the results of these slots, if the node still has them. Only an admin may
     /// ask.
     ReadResults(Range<Slot>),
+    /// Let all replicas take the state that the called node has after this slot, and return how far
+    /// they are. The order ends unless the call is repeated. Only an admin may ask.
+    KeepState(Slot),
 }
 
 impl Call {
@@ -177,6 +180,7 @@ impl Call {
                 | Call::ForgetBackups
                 | Call::ReadFailure { .. }
                 | Call::ReadResults(_)
+                | Call::KeepState(_)
         )
     }
 
@@ -197,7 +201,13 @@ impl Call {
                 | Call::ForgetBackups
                 | Call::ReadFailure { .. }
                 | Call::ReadResults(_)
+                | Call::KeepState(_)
         )
+    }
+
+    /// Whether it uses the service, so that a replica with a wrong state must refuse it.
+    pub fn uses_service(&self) -> bool {
+        matches!(self, Call::Operate(_) | Call::Query { .. } | Call::Watch { .. })
     }
 
     /// Whether the called node must answer from its own state.
@@ -365,6 +375,9 @@ pub enum Response {
     Failure(Option<Box<FailurePage>>),
     /// The answer to [`Call::ReadResults`]. It may cover only the first of the slots.
     Results(Vec<ResultRecord>),
+    /// The answer to [`Call::KeepState`], for each replica. It is empty while the node does not have
+    /// that order: at the first call, and after a later order has replaced it.
+    Keeping(Vec<(NodeId, KeepProgress)>),
 }
 
 /// Why a request had no effect.

@@ -106,6 +106,9 @@ pub struct NodeStatus {
     /// The alarms about its replica, as text.
     #[serde(default)]
     pub alarms: Vec<String>,
+    /// The replicas whose states provably differ from others, as far as it knows.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub differing: Vec<NodeId>,
     /// Its view of the network.
     #[serde(default, with = "null_if_default")]
     pub network: NetworkDetails,

@@ -100,7 +100,7 @@ pub const PATHS: [(&str, &str, Option<&str>, OpenTo); 16] = [
 ];
 
 /// No call of an admin changes the cluster.
-fn calls(membership: Membership) -> [(Call, OpenTo); 23] {
+fn calls(membership: Membership) -> [(Call, OpenTo); 24] {
     let log = serde_json::from_str(r#"{"next": 1, "epochs": []}"#).unwrap();
     let command = Encoding::SelfDescribing.encode(&Command::Post).unwrap().into();
     let query = Encoding::SelfDescribing.encode(&()).unwrap().into();
@@ -123,6 +123,7 @@ fn calls(membership: Membership) -> [(Call, OpenTo); 23] {
         ),
         (Call::CompareHistory(log), Admins),
         (Call::ReadResults(Slot(1)..Slot(2)), Admins),
+        (Call::KeepState(Slot(1)), Admins),
         (Call::ForgetBackups, Admins),
         (Call::Details, Operators),
         (Call::Heartbeats(0), Operators),

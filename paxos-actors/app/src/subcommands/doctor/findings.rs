@@ -72,7 +72,9 @@ impl Check {
             BackupGone | BackupOutdated | BackupLags | BackupFails => Check::Backup,
             Certificate | CertificateUnusable => Check::Certificate,
             WrongDate | BackupClock | WrongClock => Check::Clock,
-            Forked | Blocked | LongCall | Alarm | DataLost | FilesUnusable => Check::Data,
+            Forked | ReplicaDiffers | Blocked | LongCall | Alarm | DataLost | FilesUnusable => {
+                Check::Data
+            }
             DiskHung | DiskStalled | DiskFull | DiskShort | DiskSlow | SnapshotDamaged => {
                 Check::Disk
             }

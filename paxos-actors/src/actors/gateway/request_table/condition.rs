@@ -19,6 +19,8 @@ pub(crate) struct GatewayCondition {
     pub(crate) is_replica_stuck: bool,
     /// After a fork, a node only answers requests about itself, which include those of a backup.
     pub(crate) has_forked: bool,
+    /// A replica whose state differs from others refuses commands, queries and watches.
+    pub(crate) differs: bool,
     /// A cluster that has yet to promote its listed peers refuses commands, queries and watches.
     pub(crate) is_forming: bool,
     /// The nodes that store the state, if this node does not. It then refuses the requests for its
@@ -46,6 +48,7 @@ impl Default for GatewayCondition {
             is_encoding: false,
             is_replica_stuck: false,
             has_forked: false,
+            differs: false,
             is_forming: false,
             remote_replicas: None,
             service_version: 1,

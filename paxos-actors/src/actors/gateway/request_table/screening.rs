@@ -38,7 +38,7 @@ pub(super) fn immediate_response(
 
 fn is_unavailable(call: &Call, condition: &GatewayCondition, leader: &LeaderView) -> bool {
     match call {
-        Call::Operate(_) | Call::Query { .. } | Call::Watch { .. } if condition.is_forming => true,
+        call if (condition.is_forming || condition.differs) && call.uses_service() => true,
         Call::Watch { .. } => condition.has_forked || leader.rejects_watchers(),
         call => condition.has_forked && !call.is_for_called_node(),
     }

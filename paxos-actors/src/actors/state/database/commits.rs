@@ -149,7 +149,9 @@ impl Committer {
             return Ok(());
         };
         let send_view = match view_use {
-            Some(purpose) => Some(views.lend(self.folder.view(replica)?, purpose, next, head)),
+            Some(purpose) => {
+                Some(views.lend(self.folder.view(replica)?, purpose, replica.log_digest(), head))
+            }
             None => None,
         };
         if allows_trim {

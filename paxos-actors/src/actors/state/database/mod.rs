@@ -17,7 +17,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use actix::Recipient;
-use paxos_core::internal::{SnapshotSchedule, is_key_lookup, marks};
+use paxos_core::internal::{SnapshotSchedule, StateHash, is_key_lookup, marks};
 use paxos_core::{Slot, Time};
 
 use self::commits::Committer;
@@ -91,6 +91,12 @@ impl StateStore for DatabaseStore {
     fn maintain(&mut self, replica: &mut dyn AnyReplica) -> Result<(), ApplyError> {
         self.views.remove_unused_exports();
         Ok(self.committer.watch_space(replica, &self.router)?)
+    }
+
+    /// The commit after this slot lends a view, whose export is hashed while commands continue.
+    fn hash_live_state(&mut self, replica: &mut dyn AnyReplica) -> Option<StateHash> {
+        self.views.order_comparison(replica.next());
+        None
     }
 
     fn offer_queries(

@@ -6,7 +6,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use actix::Recipient;
 use bytes::Bytes;
 use parking_lot::Mutex;
-use paxos_core::internal::{Manifest, Restored, StateDigest, UpkeepInput};
+use paxos_core::internal::{
+    ComparisonInput, ContentHash, LiveDigest, LogDigest, Manifest, Restored, StateDigest,
+    UpkeepInput,
+};
 use paxos_core::{Effect, Slot};
 
 use super::exports::ExportInput;
@@ -34,7 +37,8 @@ pub(crate) struct DatabaseTransfer {
 pub(super) struct LentView {
     pub(super) number: u64,
     pub(super) purpose: ViewUse,
-    end: Slot,
+    /// The running hashes of the replica at the commit of the view.
+    log: LogDigest,
     head: Bytes,
     /// The snapshot store holds this lock for as long as it uses the view.
     view: Mutex<Option<View>>,
@@ -68,9 +72,15 @@ struct ImportedFile<'a, S> {
 }
 
 impl LentView {
-    pub(super) fn new(number: u64, view: View, purpose: ViewUse, end: Slot, head: Bytes) -> Self {
+    pub(super) fn new(
+        number: u64,
+        view: View,
+        purpose: ViewUse,
+        log: LogDigest,
+        head: Bytes,
+    ) -> Self {
         let view = Mutex::new(Some(view));
-        LentView { number, purpose, end, head, view, is_recalled: AtomicBool::new(false) }
+        LentView { number, purpose, log, head, view, is_recalled: AtomicBool::new(false) }
     }
 
     /// Interrupts the use of the view, and waits until the view is dropped.
@@ -90,7 +100,7 @@ impl DatabaseTransfer {
         let mut in_use = lent.view.lock();
         let Some(view) = in_use.take() else { return Ok(()) };
         let done = match lent.purpose {
-            ViewUse::Export { .. } => store.save_export(lent.end, &lent.head, |file| {
+            ViewUse::Export { .. } => store.save_export(lent.log.next(), &lent.head, |file| {
                 export(&self.router, Some(&self.folder), lent, view, file)
             }),
             ViewUse::Comparison => export(&self.router, None, lent, view, &mut io::sink())
@@ -100,7 +110,7 @@ impl DatabaseTransfer {
             Ok(()) => true,
             Err(SnapshotError::Export(_)) if lent.is_recalled() => return Ok(()),
             Err(error) if error.is_no_space() => {
-                let end = lent.end;
+                let end = lent.log.next();
                 tracing::warn!(target: LOG_TARGET, %end, %error, "no space for an export");
                 false
             }
@@ -198,7 +208,7 @@ impl SnapshotKind for DatabaseTransfer {
     }
 }
 
-/// Also passes the hash of the export to the comparison with the peers.
+/// Also passes the hash of the export to the comparisons with the peers.
 fn export(
     router: &Router,
     written_beside: Option<&DatabaseFolder>,
@@ -206,6 +216,7 @@ fn export(
     view: View,
     stream: &mut dyn Write,
 ) -> io::Result<()> {
+    let began = router.clock.now();
     let mut refusal = None;
     let check = || {
         let checked = if lent.is_recalled() {
@@ -216,11 +227,16 @@ fn export(
         checked.inspect_err(|error| refusal = Some(error.kind()))
     };
     let mut to = BufWriter::with_capacity(BUFFER_BYTES, Interruptible { stream, check, crc: 0 });
-    let exported = view.export(&mut to).and_then(|()| to.flush());
-    let hash = to.into_parts().0.crc;
+    let exported = view.export_and_hash(&mut to).and_then(|content| to.flush().map(|()| content));
+    let checksum = to.into_parts().0.crc;
     // The service may have wrapped the error, or ignored it.
-    refusal.map_or(exported, |kind| Err(kind.into()))?;
-    router.upkeep.send(UpkeepInput::Snapshot(StateDigest::of_hash(lent.end, hash.into())));
+    let content = refusal.map_or(exported, |kind| Err(kind.into()))?;
+    let content = content.unwrap_or(ContentHash::of(checksum.into()));
+    let took = router.clock.now().since(began);
+    let live = ComparisonInput::Digest(LiveDigest::of_export(lent.log, content), took);
+    router.upkeep.send(UpkeepInput::Comparison(live));
+    let digest = StateDigest::of_export(lent.log.next(), checksum, content);
+    router.upkeep.send(UpkeepInput::Snapshot(digest));
     Ok(())
 }
 

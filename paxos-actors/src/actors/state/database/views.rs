@@ -6,6 +6,7 @@ use std::time::Duration;
 use actix::Recipient;
 use bytes::Bytes;
 use paxos_core::Slot;
+use paxos_core::internal::{ComparisonInput, LogDigest, UpkeepInput};
 
 use super::exports::ExportInput;
 use super::removals::{ExportRoom, unused_through};
@@ -29,11 +30,30 @@ pub(crate) struct ViewLender {
     answered: u64,
     /// The number of removals so far. The files in the status are outdated until it shows as many.
     removals: u64,
+    /// The log has ordered a comparison of the state before this slot, and no view has served it.
+    ordered: Option<Slot>,
 }
 
 impl ViewLender {
     pub(crate) fn new(transfer: DatabaseTransfer, snapshot_store: Recipient<StoreJob>) -> Self {
-        ViewLender { transfer, snapshot_store, lent: None, count: 0, answered: 0, removals: 0 }
+        ViewLender {
+            transfer,
+            snapshot_store,
+            lent: None,
+            count: 0,
+            answered: 0,
+            removals: 0,
+            ordered: None,
+        }
+    }
+
+    /// The log orders a comparison of the state before slot `next`. It takes the place of a running
+    /// one. Otherwise a slow replica would miss it, and ask for the next while its peers are busy.
+    pub(super) fn order_comparison(&mut self, next: Slot) {
+        self.ordered = Some(next);
+        if self.lent.as_ref().is_some_and(|lent| lent.purpose == ViewUse::Comparison) {
+            self.recall();
+        }
     }
 
     /// The purpose of a view of every slot below `next`, if one is due.
@@ -43,6 +63,9 @@ impl ViewLender {
         self.lent.take_if(|lent| lent.number <= status.ended_view);
         if self.lent.is_some() || status.removals < self.removals {
             return None;
+        }
+        if self.ordered.take_if(|ordered| *ordered < next).is_some() {
+            router.upkeep.send(UpkeepInput::Comparison(ComparisonInput::Missed));
         }
         if status.is_pending() && self.answered < status.requested {
             if next > status.end.max(Slot::FIRST) {
@@ -55,7 +78,7 @@ impl ViewLender {
         }
         let compares = is_comparison_due
             && status.served_at.is_none_or(|at| at.after(TRANSFER_PAUSE_MAX) < router.clock.now());
-        compares.then_some(ViewUse::Comparison)
+        (compares || self.ordered.is_some()).then_some(ViewUse::Comparison)
     }
 
     /// Call it once a second.
@@ -86,11 +109,12 @@ impl ViewLender {
         &mut self,
         view: View,
         purpose: ViewUse,
-        end: Slot,
+        log: LogDigest,
         head: Bytes,
     ) -> impl FnOnce() + Send + use<> {
+        self.ordered = None;
         self.count += 1;
-        let lent = Arc::new(LentView::new(self.count, view, purpose, end, head));
+        let lent = Arc::new(LentView::new(self.count, view, purpose, log, head));
         self.lent = Some(lent.clone());
         let transfer = self.transfer.clone();
         let job = StoreJob(Box::new(move |store| transfer.use_view(store, &lent)));

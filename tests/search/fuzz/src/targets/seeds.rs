@@ -320,6 +320,7 @@ fn cluster_entries() -> Vec<Vec<u8>> {
         ClusterEntry::Upgrade(FrameworkVersion::V2),
         ClusterEntry::Migrated(batch),
         ClusterEntry::AnnounceWithSeed(announcement, Seed([7; 32])),
+        ClusterEntry::Compare,
     ];
     let entries = entries.into_iter().chain(DROP_ENTRIES.map(ClusterEntry::Drops));
     entries.map(|entry| [&[0], &entry.encode()[..]].concat()).collect()

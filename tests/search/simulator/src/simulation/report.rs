@@ -84,6 +84,8 @@ pub struct Counts {
     pub promises_from_disk: u64,
     /// Reports of hashes that nodes received.
     pub hash_reports: u64,
+    /// Reports of live states that replicas received.
+    pub state_reports: u64,
     /// Calls into the service that lasted long enough for an alarm.
     pub blocked_services: u64,
     /// Planned steps after which the outage was checked.

@@ -184,6 +184,9 @@ impl World<'_> {
                 }
             }
             UpkeepEffect::Diverged(divergence) => return Err(format!("alarms: {divergence}")),
+            UpkeepEffect::Difference(difference) => {
+                return Err(format!("alarms: the live state of {node} differs: {difference:?}"));
+            }
             UpkeepEffect::Blocked(is_blocked) => {
                 self.counts.blocked_services += u64::from(is_blocked);
                 self.trace(node, || format!("its service is blocked: {is_blocked}"));
@@ -207,19 +210,26 @@ impl World<'_> {
         };
         if understands(from)
             && understands(to)
-            && let Some(delay) = self.stream_delay(from, to)
+            && let Some(delay) = self.stream_delay(from, to, &message)
         {
             self.schedule_upkeep(delay, to, UpkeepEvent::Message(from, message));
         }
     }
 
     /// How long a message takes on the stream between two nodes; `None` if their link is cut.
-    fn stream_delay(&mut self, from: NodeId, to: NodeId) -> Option<Duration> {
+    fn stream_delay(
+        &mut self,
+        from: NodeId,
+        to: NodeId,
+        message: &UpkeepMessage,
+    ) -> Option<Duration> {
+        let is_report = matches!(message, UpkeepMessage::State(_));
+        let random = if is_report { &mut self.report_random } else { &mut self.random };
         let is_cut = self.partitions.values().any(|links| links.contains(&(from, to)));
-        let has_fault = self.healed.is_none() && self.random.below(1000) < self.plan.loss;
+        let has_fault = self.healed.is_none() && random.below(1000) < self.plan.loss;
         // A stream repeats a lost packet, so the message arrives late.
         let delay_max = if has_fault { Duration::from_secs(3) } else { self.plan.latency };
-        (!is_cut).then(|| self.links.delay(from, to) + self.random_duration(delay_max))
+        (!is_cut).then(|| self.links.delay(from, to) + random.duration_below(delay_max))
     }
 
     fn deliver_extended(
@@ -239,6 +249,11 @@ impl World<'_> {
                 }
                 self.counts.hash_reports += 1;
             }
+            // Unlike the alarms, this also runs where nodes have lost votes: no fork is a proof.
+            UpkeepMessage::State(_) if self.bug.comparison() == Comparison::ByCheckers => {
+                return Ok(());
+            }
+            UpkeepMessage::State(_) => self.counts.state_reports += 1,
             UpkeepMessage::AskVersions { .. } | UpkeepMessage::Versions { .. } => {
                 (from, to, &message).hash(&mut self.hash);
                 self.trace(to, || format!("{from} sends {message:?}"));

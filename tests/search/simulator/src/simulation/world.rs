@@ -100,6 +100,8 @@ pub(super) struct World<'a> {
     pub(super) random: Random,
     /// The random stream of [`Plan::adaptation`].
     pub(super) adaptation_random: Random,
+    /// The random stream for the delays of reports about live states.
+    pub(super) report_random: Random,
     pub(super) links: Links,
     pub(super) plan: Plan,
     pub(super) events: Events,
@@ -187,6 +189,7 @@ impl<'a> World<'a> {
             now: Time(0),
             random,
             adaptation_random: Random::new(plan.adaptation.seed),
+            report_random: Random::new(!plan.adaptation.seed),
             links: Links::new(plan.adaptation, plan.latency),
             events: Events::default(),
             effects: Vec::new(),

@@ -1,0 +1,183 @@
+//! Carries out an operator's order to keep the state of one node.
+//!
+//! 1. That node has the order in its reports, and asks for a comparison.
+//! 2. Each replica that differs from it stops serving, pauses, and reports its slot.
+//! 3. The kept node saves its live state at a later slot. So no replica goes backwards, which
+//!    drops require.
+//! 4. The paused replicas fetch that snapshot, from the kept node alone. They serve again when the
+//!    next comparison agrees.
+//!
+//! The order is in no log and on no disk. It ends with the operator's command and the copies that
+//! it has begun, so it cannot overwrite a replica that differs later for another reason.
+
+use std::cmp::Ordering;
+use std::collections::BTreeMap;
+
+use super::{PATIENCE, StateComparison};
+use crate::base::ids::{NodeId, Slot, Time};
+use crate::protocol::comparison::{KeepOrder, KeepProgress, StateReport};
+use crate::protocol::effect::Input;
+use crate::upkeep::routing::UpkeepEffect;
+
+/// Identifies an order by its slot and its node. The highest one is in force.
+type OrderId = (Slot, NodeId);
+
+/// The copy that this replica makes for an order.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct KeptStateCopy {
+    order: OrderId,
+    /// The snapshot must cover the slots below this one; `None` until the kept node names one.
+    snapshot_end: Option<Slot>,
+}
+
+impl KeptStateCopy {
+    pub(super) fn source(&self) -> NodeId {
+        self.order.1
+    }
+}
+
+impl StateComparison {
+    pub(super) fn on_keep(&mut self, now: Time, from: Slot) {
+        if self.own.order.is_none_or(|order| order.from < from) {
+            self.own.order = Some(KeepOrder { from, snapshot_end: None });
+            self.order_times.0 = now;
+            self.ask_for_comparison(from);
+        }
+        self.order_times.1 = now.after(PATIENCE);
+    }
+
+    pub(super) fn on_paused(&mut self, next: Slot) {
+        if self.copy.is_some() {
+            self.own.paused_at = Some(next);
+        }
+    }
+
+    /// A fetched state has replaced the replica.
+    pub(super) fn finish_copy(&mut self, out: &mut Vec<UpkeepEffect>) {
+        // Before that, it was an ordinary snapshot of any peer.
+        if let Some(KeptStateCopy { order, snapshot_end: Some(_) }) = self.copy {
+            self.own.obeyed = Some(order);
+        }
+        self.end_copy(out);
+    }
+
+    /// Returns whether an order is in force. It then takes the place of the ranking.
+    pub(super) fn follow_orders(&mut self, now: Time, out: &mut Vec<UpkeepEffect>) -> bool {
+        let has_copies = self.reports(now).any(|(_, report)| report.paused_at.is_some());
+        if self.order_times.1 <= now && !has_copies {
+            self.own.order = None;
+        }
+        let orders = self.reports(now).filter(|(node, _)| !self.has_other_program(*node));
+        let order = orders.filter_map(|(node, report)| Some((report.order?.from, node))).max();
+        if self.copy.is_some_and(|copy| Some(copy.order) != order) {
+            self.end_copy(out);
+        }
+        let Some((from, kept)) = order else { return false };
+        // The comparisons before the order must not stop the kept node again when the order ends.
+        self.judged = self.judged.max(from.next());
+        if kept == self.me {
+            self.serve_as_kept(now, from, out);
+        } else {
+            self.own.order = None;
+            self.obey((from, kept), out);
+        }
+        true
+    }
+
+    /// The slot of the own order, and how far each replica is with it.
+    pub(super) fn keep_progress(
+        &self,
+        now: Time,
+    ) -> Option<(Slot, BTreeMap<NodeId, KeepProgress>)> {
+        let from = self.own.order?.from;
+        // A node that has just started has no reports yet.
+        let is_early = now < self.order_times.0.after(PATIENCE);
+        let unheard = if is_early { KeepProgress::Comparing } else { KeepProgress::Silent };
+        let mut progress = BTreeMap::from_iter(self.receivers().map(|node| (node, unheard)));
+        for (node, report) in self.reports(now) {
+            progress.insert(node, self.progress_of(report, from));
+        }
+        Some((from, progress))
+    }
+
+    fn progress_of(&self, report: &StateReport, from: Slot) -> KeepProgress {
+        if report.program != self.own.program {
+            return KeepProgress::Incomparable;
+        }
+        if report.paused_at.is_some() {
+            return KeepProgress::Copying;
+        }
+        let has_copied = report.obeyed == Some((from, self.me));
+        match self.newest_agreement(report, from) {
+            Some((_, None)) => KeepProgress::Incomparable,
+            Some((_, Some(true))) if report.difference.is_none() => KeepProgress::Agrees,
+            Some((_, Some(false))) if has_copied => KeepProgress::DiffersAgain,
+            _ => KeepProgress::Comparing,
+        }
+    }
+
+    fn serve_as_kept(&mut self, now: Time, from: Slot, out: &mut Vec<UpkeepEffect>) {
+        // Two states must not serve at once, so the kept one waits until the others have stopped.
+        let may_serve_another = |(_, report): (NodeId, &StateReport)| {
+            report.difference.is_none() && self.progress_of(report, from) == KeepProgress::Comparing
+        };
+        let is_compared = self.own.digests.back().is_some_and(|digest| digest.next > from);
+        if is_compared && !self.reports(now).any(may_serve_another) {
+            self.own.difference = None;
+        }
+        let paused_at = self.reports(now).filter_map(|(_, report)| report.paused_at).max();
+        if let Some(paused_at) = paused_at
+            && let Some(order) = &mut self.own.order
+            && order.snapshot_end <= Some(paused_at)
+        {
+            if self.next > paused_at {
+                order.snapshot_end = Some(self.next);
+                out.push(UpkeepEffect::TakeSnapshot);
+            } else {
+                // The entry lets an idle log advance.
+                self.ask_for_comparison(paused_at);
+            }
+        }
+    }
+
+    fn obey(&mut self, order @ (from, kept): OrderId, out: &mut Vec<UpkeepEffect>) {
+        let report = &self.peers[&kept].report;
+        if let Some(copy) = &mut self.copy {
+            let offered = report.order.and_then(|order| order.snapshot_end);
+            if copy.snapshot_end.is_none()
+                && self.own.paused_at.is_some_and(|at| Some(at) < offered)
+            {
+                copy.snapshot_end = offered;
+            }
+            // The repeats begin a fetch again that has made no progress.
+            let fetch = copy.snapshot_end.map(|end| Input::FetchKeptState(Some((kept, end))));
+            return out.extend(fetch.map(UpkeepEffect::Roles));
+        }
+        match self.newest_agreement(report, from) {
+            Some((next, Some(true))) => self.conclude(next, Ordering::Greater),
+            Some((next, Some(false))) => {
+                self.conclude(next, Ordering::Less);
+                // A service that is still not deterministic would otherwise be copied for ever.
+                if self.own.obeyed != Some(order) {
+                    self.copy = Some(KeptStateCopy { order, snapshot_end: None });
+                    out.push(UpkeepEffect::Pause(true));
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// The newest state after slot `from` that both replicas have hashed, and whether they agree.
+    fn newest_agreement(&self, report: &StateReport, from: Slot) -> Option<(Slot, Option<bool>)> {
+        let mut own = self.own.digests.iter().rev().take_while(|own| own.next > from);
+        own.find_map(|own| Some((own.next, own.agrees_with(report.at(own.next)?))))
+    }
+
+    fn end_copy(&mut self, out: &mut Vec<UpkeepEffect>) {
+        if self.copy.take().is_some() {
+            self.own.paused_at = None;
+            out.push(UpkeepEffect::Roles(Input::FetchKeptState(None)));
+            out.push(UpkeepEffect::Pause(false));
+        }
+    }
+}
