@@ -3,12 +3,15 @@
 mod clock;
 pub(crate) mod conversion;
 pub(crate) mod cursor;
+mod deadlines;
 pub(crate) mod dropping;
+mod entries;
 pub(crate) mod fencing;
 pub(crate) mod history_mark;
 pub(crate) mod keys;
 pub(crate) mod overdue;
 mod persistence;
+mod queries;
 mod recent_batches;
 pub(crate) mod results;
 pub(crate) mod snapshot;
@@ -44,24 +47,22 @@ use crate::cluster::membership::{Configurations, Reconfigure};
 use crate::encoding::survey::ContentHash;
 use crate::encoding::{Encoding, marks};
 use crate::legacy::keyed_replies::KeyedReplies;
-use crate::protocol::announcement::Announcement;
 use crate::protocol::digests::LogDigest;
-use crate::protocol::drops::{CommandPlace, DropEntry};
-use crate::protocol::entry::{BatchContent, ClusterEntry};
+use crate::protocol::drops::CommandPlace;
+use crate::protocol::entry::BatchContent;
 use crate::protocol::lineage::Lineage;
-use crate::protocol::local::{LocalMessage, Restored};
+use crate::protocol::local::Restored;
 use crate::protocol::value::{Batch, Value};
-use crate::service::access::{Access, AccessContext};
 use crate::service::batch::{Commands, Decoded, Undecodable};
 use crate::service::drop_history::DropHistory;
-use crate::service::events::{Event, TopicFilter};
+use crate::service::events::Event;
 use crate::service::key_table::KeyTable;
 use crate::service::limits::{RESULT_MAX, oversized_reply};
 use crate::service::rejection::Rejection;
 use crate::service::sessions::{Admission, Sessions};
 use crate::service::snapshot_schedule::bytes_of;
 use crate::service::state_machine::{Context, StateMachine};
-use crate::service::values::{decode_request, encode_answer, encode_result};
+use crate::service::values::{decode_request, encode_result};
 
 /// The replicated state: a state machine, client sessions, memberships and replicated time.
 ///
@@ -105,10 +106,6 @@ pub struct Replica<S> {
 
 /// The maximum number of [`StateMachine::on_timer`] calls for one batch. The next batch continues.
 const TIMER_CALLS_MAX: usize = 1024;
-
-/// While the service has a timer, the leader stamps the log at least this often. A new leader
-/// continues from the last stamp, so this limits the time that a change of leader loses.
-const TICK: Duration = Duration::from_secs(1);
 
 const STATE_FAILED: &str = "the storage of the state has failed";
 
@@ -216,59 +213,6 @@ impl<S: StateMachine> Replica<S> {
     /// The indexes of the outcomes of the last slot that are stored replies to an idempotency key.
     pub fn replayed(&self) -> &[usize] {
         &self.replayed
-    }
-
-    /// The message that reports the next deadline to the proposer of this node. `None` if the
-    /// deadline has not changed since the last report and has not passed. A driver calls this each
-    /// time that it has applied slots. A timer that is stuck gets only one batch per second.
-    pub fn report_deadline(&mut self) -> Option<LocalMessage> {
-        self.report(self.next_batch_at())
-    }
-
-    /// Like [`Replica::report_deadline`]. While the service has a timer, it also asks for a batch
-    /// every second, so that a change of leader delays the timer by at most 1 s and the outage.
-    pub fn report_deadline_or_tick(&mut self) -> Option<LocalMessage> {
-        let tick = self.machine.next_deadline().map(|_| self.next_tick());
-        self.report(self.next_batch_at().into_iter().chain(tick).min())
-    }
-
-    fn next_batch_at(&self) -> Option<Time> {
-        if OverdueTimer::of(self).is_some_and(|timer| timer.is_stuck()) {
-            self.own_deadlines().chain([self.next_tick()]).min()
-        } else {
-            self.next_deadline()
-        }
-    }
-
-    fn next_tick(&self) -> Time {
-        // With whole seconds, the report changes once per second and not with every batch.
-        let now = self.time().0;
-        let tick = TICK.as_micros() as u64;
-        Time(now - now % tick).after(TICK)
-    }
-
-    fn report(&mut self, deadline: Option<Time>) -> Option<LocalMessage> {
-        // A restored cluster has no date while it forms, and its timers must not run without one.
-        if self.extension.first_number > 0 && self.date().is_none() {
-            return None;
-        }
-        let at = deadline.map(|deadline| self.extension.offsets.stamp(deadline));
-        let passed = at.is_some_and(|at| at <= self.stamp);
-        let is_new = passed || self.reported_deadline != Some(at);
-        self.reported_deadline = Some(at);
-        is_new.then_some(LocalMessage::ServiceDeadline { next: self.next, at })
-    }
-
-    /// The earliest replicated time at which an unused session expires, a full table of keys gets
-    /// room, or the state machine has a deadline. If no batch is proposed by then, the leader must
-    /// propose one without commands.
-    pub fn next_deadline(&self) -> Option<Time> {
-        self.own_deadlines().chain(self.machine.next_deadline()).min()
-    }
-
-    fn own_deadlines(&self) -> impl Iterator<Item = Time> {
-        let idle = self.configurations.at(self.next).sessions.idle;
-        self.sessions.next_deadline(idle).into_iter().chain(self.keys.next_deadline())
     }
 
     /// The number of open sessions.
@@ -390,62 +334,6 @@ impl<S: StateMachine> Replica<S> {
         };
         let configurations = changed.as_ref().unwrap_or(&self.configurations);
         configurations.at(slot.next()).service_version <= S::VERSION
-    }
-
-    fn run_entry(
-        &mut self,
-        slot: Slot,
-        batch: &Batch,
-        entry: ClusterEntry,
-    ) -> Result<Applied, Undecodable> {
-        let since = entry.since();
-        match entry {
-            ClusterEntry::Migrated(migrated) => self.run_migrated(slot, batch, &migrated),
-            ClusterEntry::Announce(announcement) => {
-                self.framework = self.framework.max(since);
-                Ok(self.run_announcement(slot, batch, announcement))
-            }
-            ClusterEntry::AnnounceWithSeed(announcement, seed) => {
-                self.framework = self.framework.max(since);
-                self.seed = Some(seed);
-                let applied = self.run_announcement(slot, batch, announcement);
-                self.fencing.on_announcement(batch.by, slot, self.date());
-                Ok(applied)
-            }
-            ClusterEntry::Lease(change) => {
-                self.extension.lease = self.extension.lease.changed(change);
-                self.run_entry(slot, batch, ClusterEntry::Upgrade(since))
-            }
-            ClusterEntry::KeyLimits(change) => {
-                self.keys.change_limits(change);
-                self.run_entry(slot, batch, ClusterEntry::Upgrade(since))
-            }
-            ClusterEntry::Compare => self.run_entry(slot, batch, ClusterEntry::Upgrade(since)),
-            ClusterEntry::Drops(entry) => {
-                let applied = self.run_tick(slot, batch);
-                if let DropEntry::Verdict { slot, drops: Some(index), .. } = entry {
-                    self.drops.on_verdict(CommandPlace { slot, index }, self.time());
-                }
-                Ok(applied)
-            }
-            ClusterEntry::Upgrade(version) => {
-                let applied = self.run_tick(slot, batch);
-                self.framework = self.framework.max(version);
-                Ok(applied)
-            }
-        }
-    }
-
-    fn run_announcement(&mut self, slot: Slot, batch: &Batch, announced: Announcement) -> Applied {
-        if let Some(types) = announced.types
-            && !self.extension.offsets.is_late(batch)
-        {
-            self.adopt_types(types);
-        }
-        let mut events = Vec::new();
-        self.advance_clock(batch, Some(announced.date));
-        self.run_timers(self.context(slot, "", &mut events), batch);
-        Applied { events, ..Applied::default() }
     }
 
     /// Advances replicated time, and runs the timers that are due.
@@ -659,53 +547,6 @@ impl<S: StateMachine> Replica<S> {
     /// What a client gets instead of a reply or an answer.
     fn missing_result(&self) -> Vec<u8> {
         self.machine.take_refusal().map_or_else(|| marks::failure(STATE_FAILED), marks::refusal)
-    }
-
-    /// Answers an encoded query, for a caller with an empty identity.
-    ///
-    /// # Errors
-    /// [`Rejection::NotACommand`] or [`Rejection::Unreadable`] if the bytes are not a valid query.
-    pub fn query(&self, bytes: &[u8]) -> Result<Bytes, Rejection> {
-        self.query_at(self.time(), bytes)
-    }
-
-    /// Like [`Replica::query`], with an estimate of the time for [`StateMachine::query_at`].
-    ///
-    /// # Errors
-    /// As for [`Replica::query`].
-    pub fn query_at(&self, now: Time, bytes: &[u8]) -> Result<Bytes, Rejection> {
-        self.query_for("", now, bytes)
-    }
-
-    /// Like [`Replica::query_at`], for this caller. The answer may be a [denial](marks::denial).
-    ///
-    /// # Errors
-    /// As for [`Replica::query`].
-    pub fn query_for(&self, identity: &str, now: Time, bytes: &[u8]) -> Result<Bytes, Rejection> {
-        if let Some(answer) = self.answer_key_lookup(identity, bytes) {
-            return Ok(answer);
-        }
-        // No other program reads a query, so the version of the cluster does not matter.
-        self.accepted_encodings().check(bytes, u32::MAX)?;
-        let caller = self.caller(identity);
-        let query = decode_request::<S, _>(bytes)?;
-        if !self.machine.allows(caller, Access::Query(&query)) {
-            return Ok(marks::denial().into());
-        }
-        let Some(answer) = self.machine.try_query_for(caller, now, query) else {
-            return Ok(self.missing_result().into());
-        };
-        Ok(encode_answer::<S>(&answer, bytes).into())
-    }
-
-    /// Whether this caller may watch these topics in the present state.
-    pub fn allows_watch(&self, identity: &str, topics: &TopicFilter) -> bool {
-        self.machine.allows(self.caller(identity), Access::Watch(topics))
-    }
-
-    /// A caller in the present state.
-    pub fn caller<'a>(&self, identity: &'a str) -> AccessContext<'a> {
-        AccessContext::new(identity, self.version_in(self.next))
     }
 }
 

@@ -7,6 +7,8 @@ use crate::base::ids::IdempotencyKey;
 use crate::base::ids::NodeId;
 use crate::cluster::membership::{ChangeError, MemberRole, Membership};
 use crate::legacy::keyed_replies::KEY_LIFETIME;
+use crate::protocol::announcement::Announcement;
+use crate::protocol::entry::ClusterEntry;
 use crate::service::batch::{Entry, Operation};
 
 fn new() -> Replica<Sum> {

@@ -1,0 +1,61 @@
+//! Answers queries, and decides who may watch.
+
+use bytes::Bytes;
+
+use super::Replica;
+use crate::base::ids::Time;
+use crate::encoding::marks;
+use crate::service::access::{Access, AccessContext};
+use crate::service::events::TopicFilter;
+use crate::service::rejection::Rejection;
+use crate::service::state_machine::StateMachine;
+use crate::service::values::{decode_request, encode_answer};
+
+impl<S: StateMachine> Replica<S> {
+    /// Answers an encoded query, for a caller with an empty identity.
+    ///
+    /// # Errors
+    /// [`Rejection::NotACommand`] or [`Rejection::Unreadable`] if the bytes are not a valid query.
+    pub fn query(&self, bytes: &[u8]) -> Result<Bytes, Rejection> {
+        self.query_at(self.time(), bytes)
+    }
+
+    /// Like [`Replica::query`], with an estimate of the time for [`StateMachine::query_at`].
+    ///
+    /// # Errors
+    /// As for [`Replica::query`].
+    pub fn query_at(&self, now: Time, bytes: &[u8]) -> Result<Bytes, Rejection> {
+        self.query_for("", now, bytes)
+    }
+
+    /// Like [`Replica::query_at`], for this caller. The answer may be a [denial](marks::denial).
+    ///
+    /// # Errors
+    /// As for [`Replica::query`].
+    pub fn query_for(&self, identity: &str, now: Time, bytes: &[u8]) -> Result<Bytes, Rejection> {
+        if let Some(answer) = self.answer_key_lookup(identity, bytes) {
+            return Ok(answer);
+        }
+        // No other program reads a query, so the version of the cluster does not matter.
+        self.accepted_encodings().check(bytes, u32::MAX)?;
+        let caller = self.caller(identity);
+        let query = decode_request::<S, _>(bytes)?;
+        if !self.machine.allows(caller, Access::Query(&query)) {
+            return Ok(marks::denial().into());
+        }
+        let Some(answer) = self.machine.try_query_for(caller, now, query) else {
+            return Ok(self.missing_result().into());
+        };
+        Ok(encode_answer::<S>(&answer, bytes).into())
+    }
+
+    /// Whether this caller may watch these topics in the present state.
+    pub fn allows_watch(&self, identity: &str, topics: &TopicFilter) -> bool {
+        self.machine.allows(self.caller(identity), Access::Watch(topics))
+    }
+
+    /// A caller in the present state.
+    pub fn caller<'a>(&self, identity: &'a str) -> AccessContext<'a> {
+        AccessContext::new(identity, self.version_in(self.next))
+    }
+}
