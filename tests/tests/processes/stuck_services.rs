@@ -74,18 +74,24 @@ fn a_command_that_never_returns_is_named_and_the_advice_leads_to_its_drop() {
     for node in 1..=3 {
         nodes.node(node).await_log(call);
     }
+    // A node can learn a slot without storing its value, as during an election. Its start then does
+    // not hang, and it meets the command again only after its peers have started.
     nodes.start_all(FAILING);
-    for node in 1..=3 {
-        nodes.node(node).await_log(call);
-    }
-    assert!((1..=3).any(|node| nodes.node(node).log().contains("starting: a call into")));
-    for address in [1, 2, 3].map(|node| nodes.cluster.http_address(node)) {
-        until("a start that hangs serves HTTP", || TcpStream::connect(address).ok());
-        until("a probe names the call", || {
-            text_of(address, "/readyz").contains(call).then_some(())
-        });
-    }
-    nodes.start_all(FAILING);
+    let hangs_at_start = |node: &u64| nodes.node(*node).log().contains("starting: a call into");
+    let node = until("a start hangs", || (1..=3).find(hangs_at_start));
+    let address = nodes.cluster.http_address(node);
+    until("a start that hangs serves HTTP", || TcpStream::connect(address).ok());
+    until("a probe names the call", || text_of(address, "/readyz").contains(call).then_some(()));
+
+    until("the cluster drops the command", || {
+        for node in 1..=3 {
+            if nodes.node(node).log().contains(call) {
+                nodes.start(node, FAILING, &[]);
+            }
+        }
+        let file = nodes.cluster.file();
+        run(["incr", "other", "--timeout", "1s", "--cluster", path_text(&file)]).ok()
+    });
     nodes.await_serving();
     assert_eq!(nodes.value_at(1, "hang"), 0);
 }
