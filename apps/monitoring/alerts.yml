@@ -45,7 +45,7 @@ groups:
       - alert: PaxosFinding
         # All symptoms without a rule of their own.
         expr: >-
-          paxos_finding{symptom!~"cut_off|disk_(full|short|hung|slow)|alarm|blocked|forked|certificate|awaits_verdict"} == 1
+          paxos_finding{symptom!~"cut_off|disk_(full|short|hung|slow)|alarm|blocked|forked|replica_differs|certificate|awaits_verdict"} == 1
         for: 5m
         annotations:
           summary: "{{ $labels.instance }} has the finding {{ $labels.symptom }}: run `status`"
