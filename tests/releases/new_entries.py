@@ -78,6 +78,8 @@ def add_entries(cluster: Deployment, new: Path) -> Iterator[str]:
         with cluster.using(new):
             write_private_rooms(cluster, "private")
         yield "private rooms and denied commands"
+    cluster.run(f"replicas keep 1 {ADMIN}", new)
+    yield "a comparison of the states"
     data = cluster.folder / "node-1" / "data"
     cluster.stop(1)
     (data / "progress").unlink()

@@ -18,7 +18,7 @@ use paxos_core::{Configurations, Effect, LocalMessage, RestoreError, Slot, Value
 
 use self::chunks::ChunkSender;
 use self::creation::LiveState;
-use crate::applier::results::hash_copy;
+use crate::applier::store::hash_copy;
 use crate::log::evicted::EvictedLog;
 use crate::log::{ChunkResult, SnapshotContent, SnapshotError, Snapshots, StateFile};
 use crate::runtime::failure::Failure;

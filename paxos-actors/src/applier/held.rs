@@ -174,7 +174,7 @@ impl HeldEffects {
         self.log.is_some() && self.replace_below(next)
     }
 
-    /// Like [`skip_to`](Self::skip_to), for a replica that needs the state even if it has all values.
+    /// Like [`skip_to`](Self::skip_to), for a replica that needs the state in any case.
     pub(super) fn replace_below(&mut self, next: Slot) -> bool {
         if !self.slots().is_some_and(|slots| slots.start < next && next <= slots.end) {
             return false;

@@ -64,7 +64,7 @@ pub enum ApplyOutput {
     Upkeep(UpkeepInput),
     /// To the snapshot store: all dropped commands in the applied slots.
     Drops(Vec<CommandPlace>),
-    /// To a thread that has time: compute [`hash_copy`](super::results::hash_copy), and pass the
+    /// To a thread that has time: compute [`hash_copy`](super::store::hash_copy), and pass the
     /// result to [`Applier::on_hashed`](super::Applier::on_hashed).
     HashState(StateCopy),
     /// To continuous backups: the node has recorded these points.

@@ -10,9 +10,10 @@ use paxos_core::{Slot, Time};
 
 use super::LOG_TARGET;
 use super::host::{ApplyHost, ApplyOutput};
+use super::store::hash_copy;
 use crate::log::results::ResultFiles;
 use crate::log::{Disk, DiskError, RetainedLog, is_temporary};
-use crate::runtime::service::{AnyReplica, ApplyError, panics};
+use crate::runtime::service::{AnyReplica, ApplyError};
 
 /// A state is small if its encoding has at most this many bytes. Each point then has its hash.
 const SMALL_STATE_BYTES: usize = 256 << 10;
@@ -229,10 +230,4 @@ impl ResultKeeper {
 pub(crate) fn hash_state(replica: &mut dyn AnyReplica) -> Option<StateHash> {
     let copy = replica.copy_state(STATE_BYTES_AT_STOP);
     hash_copy(&copy.filter(|copy| copy.size() <= STATE_BYTES_AT_STOP)?)
-}
-
-/// The hash for [`Applier::on_hashed`](super::Applier::on_hashed).
-pub fn hash_copy(copy: &StateCopy) -> Option<StateHash> {
-    // A state that the service cannot decode raises an alarm at its next snapshot.
-    panics::catch(|| copy.hash()).ok().flatten()
 }

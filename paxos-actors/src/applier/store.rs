@@ -1,11 +1,10 @@
 //! What an [`Applier`](super::Applier) needs of the place that keeps the state.
 
-use paxos_core::internal::{SnapshotSchedule, StateHash};
+use paxos_core::internal::{SnapshotSchedule, StateCopy, StateHash};
 use paxos_core::{Slot, Time};
 
-use super::results::hash_copy;
 use crate::runtime::messages::QueryGroup;
-use crate::runtime::service::{AnyReplica, ApplyError, BoxedReplica};
+use crate::runtime::service::{AnyReplica, ApplyError, BoxedReplica, panics};
 
 /// Makes the state of a replica durable. The defaults are those of a state in memory.
 ///
@@ -72,4 +71,10 @@ pub enum OfferedQueries {
     Returned(Vec<QueryGroup>),
     /// They must be offered again at this time.
     Postponed(Vec<QueryGroup>, Time),
+}
+
+/// The hash for [`Applier::on_hashed`](super::Applier::on_hashed).
+pub fn hash_copy(copy: &StateCopy) -> Option<StateHash> {
+    // A state that the service cannot decode raises an alarm at its next snapshot.
+    panics::catch(|| copy.hash()).ok().flatten()
 }

@@ -44,7 +44,8 @@ pub struct NodeSettings {
     /// until the program is corrected. Default: false.
     pub never_drop: bool,
     /// The node starts although its program reaches other results for the commands in its log than
-    /// they first had. Acknowledged results can change then. Default: false.
+    /// they first had. Acknowledged results can change then. It also serves although its state
+    /// differs from those of other replicas. Default: false.
     pub allow_differences: bool,
     /// See [`NodeBuilder::restart_after_panics`](crate::NodeBuilder::restart_after_panics).
     /// Default: false, but true for a node with a list of peers.

@@ -134,8 +134,8 @@ pub trait DiskStateMachine: Send + Sized + 'static {
     /// If the database or the writer fails.
     fn export(view: Self::View, version: u32, to: &mut dyn Write) -> io::Result<()>;
 
-    /// Like [`export`](Self::export). If equal states can have other bytes, it also returns the hash
-    /// that nodes compare instead.
+    /// Like [`export`](Self::export). If equal states can have other bytes, it also returns the
+    /// hash that nodes compare instead.
     ///
     /// # Errors
     /// If the database or the writer fails.

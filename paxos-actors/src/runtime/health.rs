@@ -54,6 +54,12 @@ pub(super) fn findings(router: &Router) -> Vec<HealthFinding> {
     findings
 }
 
+/// The alarms about the history and the replica of the node.
+pub(crate) fn alarms(router: &Router) -> Vec<String> {
+    let difference = Vec::from_iter(difference(router).map(|finding| finding.text));
+    [router.forks.alarms(), router.upkeep.status().alarms.clone(), difference].concat()
+}
+
 /// The finding of a replica whose state provably differs from others.
 pub(crate) fn difference(router: &Router) -> Option<HealthFinding> {
     let ComparisonStatus { difference, has_stopped, copies_from, .. } =
@@ -64,15 +70,16 @@ pub(crate) fn difference(router: &Router) -> Option<HealthFinding> {
     } else {
         "that of another replica, and no majority shows which is right"
     };
-    let remedy = "Correct the service, copy each state with `backup --node NODE`, and choose one \
-        with `replicas keep NODE`";
+    let remedy = "Copy each state with `backup --node NODE`, choose one with `replicas keep NODE`, \
+        and then correct the service";
     let effect = match copies_from {
-        Some(NodeId(kept)) => format!("It copies the state of node {kept}: wait until it has that"),
+        Some(NodeId(kept)) => format!("It copies the state of node {kept}: wait until that ends"),
         None if has_stopped => format!("It has stopped serving. {remedy}"),
         None if router.setup.allows_differences => format!("It still serves. {remedy}"),
-        None => "It still serves, and holds the switch to this release. Correct the service, and \
-            restart the nodes with --allow-differences. After the switch, run `replicas keep NODE`"
-            .to_owned(),
+        None => format!(
+            "It still serves, and holds the switch to this release until you restart it with \
+             --allow-differences. {remedy}"
+        ),
     };
     let text = format!("its state after slot {} differs from {others}. {effect}", next.0 - 1);
     let mut finding = HealthFinding::new(Symptom::ReplicaDiffers, Some(router.me), text);

@@ -366,11 +366,6 @@ impl Router {
         (rest > Membership::LEASE).then_some(rest)
     }
 
-    /// The texts of all alarms.
-    pub(crate) fn alarms(&self) -> Vec<String> {
-        [self.forks.alarms(), self.upkeep.status().alarms.clone()].concat()
-    }
-
     /// Starts a thread of this node. If it panics, the node fails; `part` names it in the error.
     pub fn spawn_thread(
         self: &Arc<Self>,

@@ -62,6 +62,11 @@ impl<'de> Visitor<'de> for ContentVisitor {
         Ok(StoredContent(None))
     }
 
+    /// The encoding marks a `Some` only around a nil.
+    fn visit_some<D: Deserializer<'de>>(self, inner: D) -> Result<StoredContent, D::Error> {
+        StoredContent::deserialize(inner).map(|_| StoredContent::of_number(1))
+    }
+
     fn visit_bool<E: Error>(self, value: bool) -> Result<StoredContent, E> {
         self.visit_u64(value.into())
     }
@@ -129,6 +134,7 @@ mod tests {
             "more": {"tags": [], "text": "", "fee": 0.0, "place": [0, 0]},
         });
         assert_eq!(hash(&old), hash(&new));
+        assert_eq!(hash(&(Some(()), old)), hash(&(Some(()), new)));
     }
 
     #[test]

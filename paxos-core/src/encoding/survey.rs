@@ -93,7 +93,7 @@ impl ContentHash {
         self.unordered == other.unordered
     }
 
-    /// The hashes of a value that has no order but that of its bytes, from a hash of those.
+    /// Uses one number for both hashes.
     #[inline]
     #[doc(hidden)]
     pub fn of(number: u64) -> Self {

@@ -90,10 +90,10 @@ pub enum Input {
     /// Whether the replica of this node applies no commands, whatever its log does. A slow log then
     /// does not excuse [`DiskCondition::Stalled`](crate::protocol::local::DiskCondition::Stalled).
     ReplicaStuck(bool),
-    /// Whether the replica has stopped serving because its state differs from others. The node then
-    /// offers no snapshot to its peers.
+    /// The node offers its peers no snapshot that ends before this slot. A replica that differs
+    /// from others offers none at all, and a kept one only its live state.
     #[doc(hidden)]
-    ReplicaDiffers(bool),
+    OldestOffer(Slot),
     /// An operator replaces the state of this node by that of this peer. Until `None` follows, the
     /// node fetches only a snapshot of that peer that covers all slots below this one.
     #[doc(hidden)]

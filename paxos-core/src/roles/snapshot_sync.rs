@@ -123,9 +123,9 @@ pub struct SnapshotSync {
     declined: BTreeMap<NodeId, Time>,
     #[serde(default)]
     awaits_log_until: Time,
-    /// See [`Input::ReplicaDiffers`].
+    /// See [`Input::OldestOffer`].
     #[serde(default)]
-    withholds_snapshots: bool,
+    oldest_offer: Slot,
     /// See [`Input::FetchKeptState`].
     #[serde(default)]
     kept_state: Option<(NodeId, Slot)>,
@@ -174,7 +174,7 @@ impl SnapshotSync {
             exports: Vec::new(),
             declined: BTreeMap::new(),
             awaits_log_until: Time(0),
-            withholds_snapshots: false,
+            oldest_offer: Slot(0),
             kept_state: None,
             dropped: 0,
         }
@@ -318,14 +318,20 @@ impl SnapshotSync {
 
     /// Sends a chunk of the requested snapshot, or the first chunk of the newest one.
     fn on_fetch_chunk(&mut self, to: NodeId, end: Slot, offset: u64, out: &mut Vec<Effect>) {
-        let Some(newest) = self.newest().filter(|_| !self.withholds_snapshots) else { return };
+        let Some(newest) = self.newest() else { return };
+        // Only a database that an operator keeps can still export a state that it may offer.
+        let can_export = self.exports_on_demand && self.oldest_offer < Slot(u64::MAX);
+        if newest.end < self.oldest_offer && !can_export {
+            return;
+        }
         let files =
             self.exports.iter().chain(&self.stored).filter(|manifest| !manifest.is_unexported());
         let asked = files.clone().find(|stored| stored.end == end).map(|stored| (stored, offset));
         // Two nodes export different slots, so the peer should look for the one that it began with.
         let may_begin_again = offset == 0 || !self.exports_on_demand;
         let other = if may_begin_again {
-            files.max_by_key(|file| file.end).map(|newest| (newest, 0))
+            let offered = files.filter(|file| file.end >= self.oldest_offer);
+            offered.max_by_key(|file| file.end).map(|newest| (newest, 0))
         } else {
             None
         };
@@ -368,7 +374,7 @@ impl SnapshotSync {
         bytes: bytes::Bytes,
         out: &mut Vec<Effect>,
     ) {
-        // The kept node sends an earlier snapshot until it has saved the right one.
+        // The answer to an earlier request may have an earlier snapshot.
         if self.kept_state.is_some() && !self.needs(snapshot.end) {
             return;
         }
@@ -522,7 +528,7 @@ impl Role for SnapshotSync {
             Input::Message(..) | Input::Timeout => {}
             Input::Measured(measured) => return self.on_measured(now, &measured),
             Input::Exports(exports) => return self.on_exports(&exports),
-            Input::ReplicaDiffers(differs) => return self.withholds_snapshots = differs,
+            Input::OldestOffer(end) => return self.oldest_offer = end,
             Input::FetchKeptState(kept_state) => self.on_kept_state(now, kept_state),
             _ => return,
         }

@@ -3,12 +3,10 @@
 //! ([`comparison`](super::comparison)).
 
 use super::Upkeep;
-use super::comparison::ComparisonInput;
-use super::routing::{Duty, Readings, UpkeepEffect};
+use super::routing::{ComparisonInput, Duty, Readings, UpkeepEffect};
 use crate::base::ids::{NodeId, Time};
 use crate::protocol::comparison::StateReport;
 use crate::protocol::digests::Digests;
-use crate::protocol::effect::Input;
 use crate::protocol::upkeep_message::UpkeepMessage;
 
 impl Upkeep {
@@ -76,10 +74,8 @@ impl Upkeep {
         let Some(comparison) = &mut self.comparison else { return };
         comparison.update(now, out);
         self.status.comparison = comparison.status(now, may_stop);
-        let has_stopped = self.status.comparison.has_stopped;
-        if std::mem::replace(&mut self.condition.differs, has_stopped) != has_stopped {
-            out.push(UpkeepEffect::Roles(Input::ReplicaDiffers(has_stopped)));
-        }
+        self.condition.differs = self.status.comparison.has_stopped;
+        comparison.limit_offers(self.condition.differs, out);
     }
 
     /// Whether a difference stops this replica.

@@ -93,7 +93,7 @@ impl DivergenceCheck {
         self.found.clear();
     }
 
-    /// The same has happened on a peer.
+    /// A peer has replaced its state, so the differences from its old one have ended.
     pub(super) fn forget(&mut self, peer: NodeId) {
         self.found.retain(|(node, _), _| *node != peer);
     }

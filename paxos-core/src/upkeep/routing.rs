@@ -17,13 +17,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::comparison::ComparisonInput;
 use super::replica_report::ReplicaReport;
 use crate::base::ids::{NodeId, Slot, Time};
 use crate::base::version::FrameworkVersion;
 use crate::cluster::measurements::{LinkMeasurement, Measurements};
 use crate::drops::output::DropOutput;
-use crate::protocol::comparison::OpenDifference;
+use crate::protocol::comparison::{LiveDigest, OpenDifference};
 use crate::protocol::digests::StateDigest;
 use crate::protocol::effect::{Effect, Input, LeaderChange, MembershipStatus};
 use crate::protocol::key_limits::KeyUsage;
@@ -135,6 +134,22 @@ impl UpkeepInput {
             other => Ok(Self::Message(from, other)),
         }
     }
+}
+
+/// An input of the comparison of live states.
+#[derive(Clone, Copy, Debug)]
+pub enum ComparisonInput {
+    /// The replica has applied a `ClusterEntry::Compare` in this slot, and hashes its state.
+    Began(Slot),
+    /// The digest of a live state, and how long its computation took.
+    Digest(LiveDigest, Duration),
+    /// The store was busy at such an entry, and could hash its state now.
+    Missed,
+    /// The answer to [`UpkeepEffect::Pause`]: the replica waits before this slot.
+    Paused(Slot),
+    /// An operator keeps the state of this node, from this slot on. The operator's command repeats
+    /// that for as long as it runs.
+    Keep(Slot),
 }
 
 /// An action that [`Upkeep`](super::Upkeep) requests. The driver performs them in order.

@@ -1,13 +1,19 @@
 //! Lets all replicas take the state of one node. That needs an admin's certificate.
 
+use std::time::Duration;
+
 use paxos_core::internal::KeepProgress;
 use paxos_core::{NodeId, Slot};
+use tokio::time::{Instant, sleep};
 
 use crate::client::calls::ask_over;
 use crate::client::error::ClientError;
 use crate::client::wire::Wire;
 use crate::client::{Client, unexpected};
 use crate::wire::protocol::{Call, Response};
+
+/// The pause between two questions whether the node has caught up.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// An order to keep the state of a node. The node ends it after 3 s without a repeat, or when the
 /// copies that it has begun are complete.
@@ -18,13 +24,20 @@ pub struct KeepCall<'a> {
 }
 
 impl<'a> KeepCall<'a> {
-    /// Connects to the node. The order needs a slot in the log, so this also checks for a quorum.
+    /// Connects to the node, and waits until it has applied all acknowledged commands.
     ///
     /// # Errors
-    /// See [`ClientError`].
+    /// See [`ClientError`]; [`ClientError::Behind`] if the node does not catch up in time.
     pub async fn prepare(client: &'a Client, node: NodeId) -> Result<Self, ClientError> {
         let from = client.read_index().await?;
         let wire = client.dial(node, client.deadline()).await?;
+        let deadline = client.deadline();
+        while client.status(node).await?.next < from {
+            if Instant::now() >= deadline {
+                return Err(ClientError::Behind { next: from });
+            }
+            sleep(POLL_INTERVAL).await;
+        }
         Ok(KeepCall { client, wire, from })
     }
 

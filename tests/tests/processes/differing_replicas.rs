@@ -4,6 +4,7 @@ use paxos_tests::processes::cluster::path_text;
 use paxos_tests::processes::failing::CORRECTED;
 use paxos_tests::processes::{FailingCluster, Load, until};
 
+use crate::backup_follow::{folder, follow, stop};
 use crate::http_client::text_of;
 
 /// The program that takes 1 from each increment.
@@ -64,11 +65,13 @@ fn an_odd_state_is_replaced_with_sqlite() {
 fn operators_are_told_of_a_difference_and_can_keep_the_odd_state() {
     let nodes = with_odd_follower("memory");
     let cluster = &nodes.cluster;
+    let follower = follow(cluster, &[]);
     nodes.counter(&["incr", "ada", "--by", "100"]).assert_ok();
     await_stop(&nodes, 3);
     let status = cluster.run(&["status", "--check"]);
     assert!(status.code == Some(1) && status.stdout.contains("node 3: its state after slot"));
-    let via = ["get", "ada", "--via", cluster.address(3), "--timeout", "1s"];
+    let query = r#"{"Get":{"name":"ada"}}"#;
+    let via = ["query", query, "--via", cluster.address(3), "--timeout", "1s"];
     cluster.run(&via).assert_error(75, &["It has stopped serving"]);
 
     let back_up = |name: &str, options: &[&str]| {
@@ -80,8 +83,8 @@ fn operators_are_told_of_a_difference_and_can_keep_the_odd_state() {
     until("its peers know of the stop", || {
         let name = format!("backup-{}", cluster.folder().read_dir().unwrap().count());
         let warning = back_up(&name, &["--quiet"]);
-        assert!(!warning.contains("the state of node 3"), "{warning}");
-        warning.contains("`status` names node 3").then_some(())
+        assert!(!warning.contains("This copy has the state of node 3"), "{warning}");
+        warning.contains("the state of node 3 differs").then_some(())
     });
     assert!(back_up("odd", &["--node", "3"]).contains("This copy has the state of node 3"));
 
@@ -91,6 +94,16 @@ fn operators_are_told_of_a_difference_and_can_keep_the_odd_state() {
     assert_eq!(nodes.value_at(1, "ada"), 100);
     keep(&["3", "--force"]).assert_ok();
     assert_eq!([1, 2, 3].map(|node| nodes.value_at(node, "ada")), [99; 3]);
+
+    // A replay of the whole log with the correct program would give 100.
+    let backup = folder(cluster);
+    until("the continuous backup has the kept state", || {
+        let line = ["restore", path_text(&backup), "--allow-differences"];
+        let mut restored = FailingCluster::create("memory", &line);
+        restored.start_all(CORRECTED);
+        (restored.value_at(1, "ada") == 99).then_some(())
+    });
+    stop(cluster, follower);
 }
 
 #[test]

@@ -74,6 +74,7 @@ const RUNNING: Lines = &[
     "keys show",
     "keys set --lifetime 2h",
     "drops list",
+    "replicas keep 1",
     "certs show",
     "certs export exported",
     "certs new admin bob --cluster cluster.toml",

@@ -1,4 +1,4 @@
-//! A simulated node restarts with an edited program.
+//! A simulated node restarts with an edited program, or runs one from its first start.
 
 use paxos_core::internal::{Recovered, Replica};
 use paxos_core::{FrameworkVersion, NodeId};
@@ -13,11 +13,16 @@ const REFUSAL: &str = "replay: ";
 struct Edit {
     deviation: Deviation,
     starts: u32,
+    compares_live_states: bool,
 }
 
 impl PlantedBug for Edit {
     fn comparison(&self) -> Comparison {
         Comparison::ByNodes
+    }
+
+    fn compares_live_states(&self) -> bool {
+        self.compares_live_states
     }
 
     fn recovered(&mut self, node: NodeId, _: &mut Recovered) {
@@ -31,12 +36,17 @@ impl PlantedBug for Edit {
     }
 }
 
+fn three_voters(plan: Plan) -> Plan {
+    Plan { framework: FrameworkVersion::LATEST, ..plan.with_usual_faults() }.of_voters(3)
+}
+
 fn is_refused(seed: u64, deviation: Deviation) -> bool {
-    let change = |plan: Plan| {
-        Plan { framework: FrameworkVersion::LATEST, ..plan.with_usual_faults() }.of_voters(3)
-    };
     // Other checkers notice the edit too, but only after a start has accepted it.
-    let outcome = run_with_bug(seed, change, &mut Edit { deviation, starts: 0 });
+    let outcome = run_with_bug(
+        seed,
+        three_voters,
+        &mut Edit { deviation, starts: 0, compares_live_states: false },
+    );
     outcome.is_err_and(|violation| violation.contains(REFUSAL))
 }
 
@@ -48,4 +58,15 @@ fn another_state_is_refused_where_other_replies_pass() {
         let seed = refusing.next().expect("some seeds refuse the state");
         assert!(!is_refused(seed, Deviation::Replies), "seed {seed}");
     }
+}
+
+/// Each run without a planted bug fails in this way if a replica stops.
+#[test]
+fn the_simulator_reports_a_replica_that_stops() {
+    let stops = |seed| {
+        let mut edit = Edit { deviation: Deviation::State, starts: 1, compares_live_states: true };
+        let outcome = run_with_bug(seed, three_voters, &mut edit);
+        outcome.is_err_and(|violation| violation.contains("the live state of n2 differs"))
+    };
+    assert!((0..50).any(stops));
 }

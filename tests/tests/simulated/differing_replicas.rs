@@ -4,9 +4,10 @@ use std::cell::Cell;
 use std::time::Duration;
 
 use paxos_actors::client::ReadLevel;
-use paxos_actors::{Context, Encoding, StateMachine};
+use paxos_actors::{Context, Encoding, OnDisk, ServiceRefusal, StateMachine};
 use paxos_core::internal::KeepProgress;
 use paxos_core::{MemberRole, Membership, NodeId, Random};
+use paxos_kv::{KvReader, KvService, KvStore, KvTransaction, QueryContext};
 use paxos_machines::{
     ClusterSpec, LinkProfile, NoCheckers, Printed, Trace, VirtualCluster, in_virtual_time,
     node_address,
@@ -15,6 +16,7 @@ use paxos_net::internal::KeepCall;
 use paxos_net::{Client, NodeStatus, Severity, Symptom};
 use paxos_tests::short_or_full;
 use serde::{Deserialize, Serialize};
+use serde_json::json;
 use tokio::time::Instant;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -89,6 +91,13 @@ impl Scene {
     ) -> Self {
         let mut spec = ClusterSpec::of::<Ledger>(members);
         change(&mut spec);
+        let mut scene = Self::with(spec, seed).await;
+        scene.run(Entry::Pad(padding)).await;
+        scene.pass(1).await;
+        scene
+    }
+
+    async fn with(spec: ClusterSpec, seed: u64) -> Self {
         let trace = Trace::new(Printed::Nothing);
         let (mut cluster, _) = VirtualCluster::new(spec, seed, trace, |_| NoCheckers).unwrap();
         let mut via = Vec::new();
@@ -98,7 +107,6 @@ impl Scene {
         }
         let mut scene = Scene { admin: cluster.admin().unwrap(), cluster, via };
         scene.pass(3).await;
-        scene.run(Entry::Pad(padding)).await;
         scene
     }
 
@@ -398,4 +406,47 @@ fn any_state_can_be_kept() {
             scene.assert_healthy(sum).await;
         });
     }
+}
+
+/// Writes its value with an empty field on every second replica, as during the rollout of that
+/// field.
+struct Seats;
+
+impl KvService for Seats {
+    const NAME: &'static str = "seats";
+    type Command = ();
+    type Reply = ();
+    type Query = ();
+    type Answer = ();
+
+    fn apply(keys: &mut KvTransaction, _: &mut Context<'_>, (): ()) -> Result<(), ServiceRefusal> {
+        thread_local!(static HAS_FIELD: Cell<bool> = const { Cell::new(false) });
+        if HAS_FIELD.replace(!HAS_FIELD.get()) {
+            keys.put_as("seat", &json!({"row": 3, "note": null}))
+        } else {
+            keys.put_as("seat", &json!({"row": 3}))
+        }
+    }
+
+    fn query(_: &KvReader, _: &QueryContext, (): ()) -> Result<(), ServiceRefusal> {
+        Ok(())
+    }
+}
+
+#[test]
+fn a_new_empty_field_in_a_stored_value_stops_nothing() {
+    type Store = OnDisk<KvStore<Seats>>;
+    in_virtual_time(async {
+        let mut scene = Scene::with(ClusterSpec::of::<Store>(voters(3)), 1).await;
+        scene.admin.execute_as::<Store>(&()).await.unwrap();
+        scene.pass(STOP_TIME).await;
+        for node in 1..=3 {
+            scene.snapshot(node).await;
+        }
+        scene.pass(STOP_TIME).await;
+        for node in 1..=3 {
+            let alarms = scene.status(node).await.alarms;
+            assert!(alarms.iter().all(|alarm| alarm.starts_with("the replies")), "{alarms:?}");
+        }
+    });
 }

@@ -233,7 +233,7 @@ async fn find_other_answer(
             cluster.check().await?;
             let answer = probe.query_as::<Sum>(&(), ReadLevel::Stale).await;
             if let (Ok(read), Ok(report)) = (answer, probe.status(node).await) {
-                if report.status.alarms > 0 || !report.differing.is_empty() {
+                if report.status.alarms > 0 {
                     return Err(format!("alarms: {node} raised a false alarm"));
                 }
                 break read.answer;

@@ -39,9 +39,9 @@ pub(crate) struct ReplicasCommand {
 enum Action {
     /// Keep the state of one node, and copy it to each replica that differs
     ///
-    /// The other states are lost, so first copy each one with `backup --node NODE`. Correct the
-    /// service too, or the replicas will differ again. The exit code is 1 unless all replicas
-    /// agree in the end.
+    /// The other states are lost, so first copy each one with `backup --node NODE`. Afterwards,
+    /// correct the service, or the replicas will differ again. The exit code is 1 unless all
+    /// replicas agree in the end.
     #[command(after_help = KEEP_EXAMPLES)]
     Keep {
         /// The node with the right state
@@ -88,7 +88,7 @@ async fn check(kept: &NodeStatus, client: &Client, force: bool) -> anyhow::Resul
         let text = "the cluster has not switched to this release: `status` says what it waits for";
         return Err(Fault::new(Exit::Configuration, text).into());
     }
-    if force || !kept.differing.contains(&kept.node) {
+    if force || !kept.is_outvoted {
         return Ok(());
     }
     // A mistyped number must not replace the state that clients have used since the difference.

@@ -44,6 +44,7 @@ use crate::applier::watches::{refuse, send_replies};
 use crate::log::DiskSpace;
 use crate::runtime::admission::LogCapacity;
 use crate::runtime::failure::Failure;
+use crate::runtime::health;
 use crate::runtime::messages::{
     ApplyInput, GatewayInput, PooledAnswers, RoleInput, SnapshotInput, SnapshotRequest,
     WatchRequest,
@@ -347,7 +348,7 @@ fn remember(changes: &mut VecDeque<ChangeRecord>, change: ChangeRecord) {
 
 /// The status reported by the roles of a node, or by only one of them.
 async fn describe(router: &SharedRouter, only: Option<RoleKind>) -> Status {
-    let alarms = router.alarms().len() as u64;
+    let alarms = health::alarms(router).len() as u64;
     let mut status = Status { alarms, ..Status::default() };
     for (kind, role) in &router.actors.roles {
         if only.is_none_or(|only| only == *kind) {

@@ -82,7 +82,7 @@ async fn a_fetched_snapshot_is_stored_only_if_it_continues_the_history() {
         assert_eq!(store.snapshots.lock().stored().len(), usize::from(continues));
         tokio::task::yield_now().await;
         assert_eq!(fetched.try_iter().count(), usize::from(continues));
-        assert_eq!(router.alarms().len(), usize::from(!continues));
+        assert_eq!(router.forks.alarms().len(), usize::from(!continues));
     }
 }
 

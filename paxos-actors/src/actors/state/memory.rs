@@ -10,8 +10,7 @@ use paxos_core::{LocalMessage, Slot, Value};
 use super::NodeStore;
 use crate::actors::snapshot_store::creation::LiveState;
 use crate::actors::snapshot_store::{SnapshotKind, SnapshotStore, StoreJob};
-use crate::applier::results::hash_copy;
-use crate::applier::store::StateStore;
+use crate::applier::store::{StateStore, hash_copy};
 use crate::database::progress::ProgressScope;
 use crate::log::Snapshots;
 use crate::runtime::failure::Failure;
@@ -134,7 +133,7 @@ impl StateStore for MemoryStore {
         let is_current = values.last().is_none_or(|(last, _)| last.next() == replica.next());
         let upkeep = self.router.upkeep.status();
         let turn = upkeep.turn;
-        // A replay may not lead to a state that differs. A backup or a peer must get that state.
+        // A replay may not reproduce a disputed state, which a backup or a peer must get.
         let is_disputed = upkeep.comparison.is_disputed();
         drop(upkeep);
         let snapshots = &self.router.snapshots;

@@ -226,8 +226,7 @@ fn differs(report: &NodeStatus) -> bool {
 fn open_difference(report: &NodeStatus) -> String {
     let names = Vec::from_iter(report.differing.iter().map(|node| format!("node {}", node.0)));
     format!(
-        "the replicas have different states, and `status` names {}. This copy has the \
-         state of node {}",
+        "the state of {} differs from others: see `status`. This copy has the state of node {}",
         names.join(" and "),
         report.node.0
     )

@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use paxos_actors::internal::LoggedCommand;
-use paxos_actors::node::Symptom;
 use paxos_actors::{Client, NodeHandle};
 use paxos_core::internal::{Outcome, Replica, marks};
 use paxos_core::{Configurations, Membership, NodeId, Random, StateMachine};
@@ -311,10 +310,6 @@ impl Run<'_> {
             let details = details.map_err(|error| node_finding(format!("{node}: {error}")))?;
             if let Some(alarm) = details.alarms.first() {
                 return Err(node_finding(alarm.clone()));
-            }
-            let mut findings = details.findings.iter();
-            if let Some(found) = findings.find(|found| found.symptom == Symptom::ReplicaDiffers) {
-                return Err(node_finding(found.to_string()));
             }
         }
         Ok(())

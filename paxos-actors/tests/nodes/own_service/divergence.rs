@@ -1,14 +1,17 @@
-//! Replicas that differ raise an alarm, and the order of a `HashMap` does not.
+//! Replicas that differ raise an alarm or stop, and the order of a `HashMap` causes neither.
 
 use std::collections::{HashMap, HashSet};
+use std::hash::{BuildHasher, RandomState};
 use std::ops::RangeInclusive;
 
-use paxos_core::internal::{DivergenceCheck, Replica, SnapshotSchedule};
+use paxos_core::internal::{DivergenceCheck, KeepProgress, Replica, SnapshotSchedule};
 use paxos_core::{Context, Encoding, NodeId, RestoreError, Slot, StateMachine};
+use paxos_net::internal::KeepCall;
 use serde::{Deserialize, Serialize};
 
 use super::fixtures::jobs::{Command, Jobs};
 use super::fixtures::{Cluster, Driver, Steps, assert_says};
+use crate::support::until;
 
 /// A service with hashed collections in its state and in its replies.
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -235,6 +238,64 @@ async fn assert_live_difference_raises_an_alarm(padding: usize) {
         }
     }
     assert_says(cluster.alarm("the states of node").await, &["not deterministic"]);
+    // Only a snapshot from a replay differs, and that stops no replica.
+    assert!(!keep(&cluster, 1).await.contains(&KeepProgress::Copying));
+    cluster.stop_all().await;
+}
+
+/// Keeps the state of a node. Returns all that the replicas have reported until they agree.
+async fn keep(cluster: &Cluster, node: u64) -> Vec<KeepProgress> {
+    let call = KeepCall::prepare(&cluster.admin, NodeId(node)).await.unwrap();
+    let mut seen = Vec::new();
+    until("all replicas agree", async || {
+        let progress = call.send().await.unwrap();
+        seen.extend(progress.iter().map(|(_, progress)| *progress));
+        progress.iter().filter(|(_, progress)| *progress == KeepProgress::Agrees).count() == 3
+    })
+    .await;
+    seen
+}
+
+/// A state that is too large for a whole encoding in memory, with a number that differs.
+#[derive(Default, Serialize, Deserialize)]
+struct Raffle {
+    padding: String,
+    winner: u64,
+}
+
+impl StateMachine for Raffle {
+    const NAME: &'static str = "service";
+    const ENCODING: Encoding = Encoding::SelfDescribing;
+    type Command = ();
+    type Reply = u64;
+    type Query = ();
+    type Answer = u64;
+
+    fn apply(&mut self, _: &mut Context<'_>, (): ()) -> u64 {
+        self.padding = "x".repeat(9 << 20);
+        self.winner = RandomState::new().hash_one(());
+        self.winner
+    }
+
+    fn query(&self, (): ()) -> u64 {
+        self.winner
+    }
+}
+
+#[actix_rt::test]
+async fn streamed_states_that_differ_stop_until_one_is_kept() {
+    let cluster = Cluster::started::<Raffle>(3).await;
+    cluster.run::<Raffle>(1, ()).await;
+    until("all replicas have stopped", async || {
+        let status = cluster.admin.status(NodeId(1)).await;
+        status.is_ok_and(|status| status.differing.len() == 3)
+    })
+    .await;
+    assert!(keep(&cluster, 1).await.contains(&KeepProgress::Copying));
+    let winner = cluster.read::<Raffle>(1, ()).await;
+    for node in 2..=3 {
+        assert_eq!(cluster.read::<Raffle>(node, ()).await, winner);
+    }
     cluster.stop_all().await;
 }
 

@@ -74,11 +74,9 @@ impl Learner {
         }
         let mut bytes = 0;
         let mut chosen = Vec::new();
-        let mut saved = self.snapshot_ends.get(&self.me).copied();
-        if self.withholds_snapshots {
-            // No peer needs a snapshot without slots, so it asks the next node.
-            saved = saved.and(Some(Slot(0)));
-        }
+        // The offer of an empty snapshot makes the peer ask another node.
+        let offer = |end: &Slot| if *end < self.oldest_offer { Slot(0) } else { *end };
+        let saved = self.snapshot_ends.get(&self.me).map(offer);
         let snapshot = if first < self.chosen_from { saved } else { None };
         let evicted = self.evicted_from(first);
         if self.has_log_on_disk && (snapshot.is_some() || evicted > 0) {

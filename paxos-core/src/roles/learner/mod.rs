@@ -105,9 +105,9 @@ pub struct Learner {
     /// The fetches for the driver, at most one of each peer.
     #[serde(default)]
     log_fetches: BTreeMap<NodeId, LogFetch>,
-    /// See [`Input::ReplicaDiffers`].
+    /// See [`Input::OldestOffer`].
     #[serde(default)]
-    withholds_snapshots: bool,
+    oldest_offer: Slot,
     dropped: u64,
     alarms: u64,
 }
@@ -189,7 +189,7 @@ impl Learner {
             arrivals: ValueArrivals::default(),
             has_log_on_disk: false,
             log_fetches: BTreeMap::new(),
-            withholds_snapshots: false,
+            oldest_offer: Slot(0),
             dropped: 0,
             alarms: 0,
         }
@@ -512,7 +512,7 @@ impl Role for Learner {
             Input::Message(..) | Input::Timeout => {}
             Input::Measured(measured) => return self.arrivals.on_measured(now, &measured),
             Input::Logged(logged) if self.has_log_on_disk => return self.evict(&logged),
-            Input::ReplicaDiffers(differs) => return self.withholds_snapshots = differs,
+            Input::OldestOffer(end) => return self.oldest_offer = end,
             _ => return,
         }
         let before = self.next;

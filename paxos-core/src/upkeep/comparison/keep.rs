@@ -39,7 +39,9 @@ impl KeptStateCopy {
 impl StateComparison {
     pub(super) fn on_keep(&mut self, now: Time, from: Slot) {
         if self.own.order.is_none_or(|order| order.from < from) {
-            self.own.order = Some(KeepOrder { from, snapshot_end: None });
+            // If the operator has only started the command again, its copies continue.
+            let snapshot_end = self.own.order.and_then(|order| order.snapshot_end);
+            self.own.order = Some(KeepOrder { from, snapshot_end });
             self.order_times.0 = now;
             self.ask_for_comparison(from);
         }
@@ -67,9 +69,12 @@ impl StateComparison {
         if self.order_times.1 <= now && !has_copies {
             self.own.order = None;
         }
-        let orders = self.reports(now).filter(|(node, _)| !self.has_other_program(*node));
+        // A copy can take hours, so it waits for a silent source instead of beginning again.
+        let source = self.copy.and_then(|copy| self.peers.get_key_value(&copy.source()));
+        let reports = self.reports(now).chain(source.map(|(node, peer)| (*node, &peer.report)));
+        let orders = reports.filter(|(node, _)| !self.has_other_program(*node));
         let order = orders.filter_map(|(node, report)| Some((report.order?.from, node))).max();
-        if self.copy.is_some_and(|copy| Some(copy.order) != order) {
+        if self.copy.is_some_and(|copy| Some(copy.source()) != order.map(|(_, kept)| kept)) {
             self.end_copy(out);
         }
         let Some((from, kept)) = order else { return false };
@@ -143,6 +148,7 @@ impl StateComparison {
     fn obey(&mut self, order @ (from, kept): OrderId, out: &mut Vec<UpkeepEffect>) {
         let report = &self.peers[&kept].report;
         if let Some(copy) = &mut self.copy {
+            copy.order = order;
             let offered = report.order.and_then(|order| order.snapshot_end);
             if copy.snapshot_end.is_none()
                 && self.own.paused_at.is_some_and(|at| Some(at) < offered)
@@ -154,7 +160,10 @@ impl StateComparison {
             return out.extend(fetch.map(UpkeepEffect::Roles));
         }
         match self.newest_agreement(report, from) {
-            Some((next, Some(true))) => self.conclude(next, Ordering::Greater),
+            // Like the kept node, this one waits until the other states have stopped.
+            Some((next, Some(true))) if report.difference.is_none() => {
+                self.conclude(next, Ordering::Greater)
+            }
             Some((next, Some(false))) => {
                 self.conclude(next, Ordering::Less);
                 // A service that is still not deterministic would otherwise be copied for ever.

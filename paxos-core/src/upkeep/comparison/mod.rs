@@ -19,10 +19,11 @@ use std::time::Duration;
 
 use self::keep::KeptStateCopy;
 use self::ranking::{Rank, Tally};
-use super::routing::UpkeepEffect;
+use super::routing::{ComparisonInput, UpkeepEffect};
 use crate::base::ids::{NodeId, Slot, Time};
 use crate::cluster::membership::Membership;
 use crate::protocol::comparison::{KeepProgress, LiveDigest, OpenDifference, StateReport};
+use crate::protocol::effect::Input;
 use crate::protocol::entry::ClusterEntry;
 
 /// A replica remembers this many digests of itself and of each peer: at least 16 s under load.
@@ -37,22 +38,6 @@ const PATIENCE: Duration = Duration::from_secs(3);
 
 /// A leader repeats a proposal after this time, unless it has applied it.
 const PROPOSAL_INTERVAL: Duration = Duration::from_secs(2);
-
-/// An input of the comparison, from the other parts of its node.
-#[derive(Clone, Copy, Debug)]
-pub enum ComparisonInput {
-    /// The replica has applied a [`ClusterEntry::Compare`] in this slot, and hashes its state.
-    Began(Slot),
-    /// The digest of a live state, and how long its computation took.
-    Digest(LiveDigest, Duration),
-    /// The store was busy at such an entry, and could hash its state now.
-    Missed,
-    /// The answer to [`UpkeepEffect::Pause`]: the replica waits before this slot.
-    Paused(Slot),
-    /// An operator keeps the state of this node, from this slot on. The operator's command repeats
-    /// that for as long as it runs.
-    Keep(Slot),
-}
 
 /// What the comparison knows, for the other parts of a node and for its operators.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -71,9 +56,9 @@ pub struct ComparisonStatus {
 }
 
 impl ComparisonStatus {
-    /// Whether some replica differs, or an operator keeps the state of this one.
+    /// Whether this replica differs from others, or an operator keeps its state.
     pub fn is_disputed(&self) -> bool {
-        !self.differing.is_empty() || self.keep.is_some()
+        self.difference.is_some() || self.keep.is_some()
     }
 }
 
@@ -97,6 +82,8 @@ pub(super) struct StateComparison {
     /// When the own order began, and when it ends unless it is repeated.
     order_times: (Time, Time),
     copy: Option<KeptStateCopy>,
+    /// The last [`Input::OldestOffer`].
+    oldest_offer: Slot,
 }
 
 /// The last report of a peer, with the digests of its earlier ones.
@@ -144,6 +131,7 @@ impl StateComparison {
             propose_at: Time(0),
             order_times: (Time(0), Time(0)),
             copy: None,
+            oldest_offer: Slot(0),
         }
     }
 
@@ -225,10 +213,29 @@ impl StateComparison {
         }
         if self.own.difference != before {
             out.push(UpkeepEffect::Difference(self.own.difference));
+            // A replay may not reproduce this state, and the operator may want to keep it. But a
+            // snapshot trims the log, which a silent replica needs if it is to break a tie.
+            let are_all_heard = self.reports(now).count() >= self.ranks.len();
+            if self.own.difference.is_some_and(|own| own.is_outvoted || are_all_heard) {
+                out.push(UpkeepEffect::TakeSnapshot);
+            }
         }
         // A state that has just been recovered or fetched may settle an open difference.
         if self.reports(now).any(|(_, report)| report.difference.is_some()) {
             self.ask_for_comparison(self.own.origin.1);
+        }
+    }
+
+    /// Tells the roles which snapshots peers may fetch, if that has changed.
+    pub(super) fn limit_offers(&mut self, has_stopped: bool, out: &mut Vec<UpkeepEffect>) {
+        let oldest = match self.own.order {
+            // A lagging replica needs a snapshot before it can take part in the order.
+            Some(order) => order.snapshot_end.unwrap_or(Slot(0)),
+            None if has_stopped => Slot(u64::MAX),
+            None => Slot(0),
+        };
+        if std::mem::replace(&mut self.oldest_offer, oldest) != oldest {
+            out.push(UpkeepEffect::Roles(Input::OldestOffer(oldest)));
         }
     }
 

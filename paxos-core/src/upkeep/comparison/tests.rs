@@ -294,6 +294,7 @@ fn a_kept_state_replaces_the_others_and_serves_only_after_they_have_stopped() {
     assert_eq!(replicas.progress(1), [Agrees, Copying, Copying]);
     assert!(replicas.proposes(), "the snapshot needs a later slot");
 
+    replicas.effects.clear();
     replicas.hash("a");
     replicas.keep(1, 11, 2);
     assert_eq!(replicas.nodes_with(|effect| matches!(effect, UpkeepEffect::TakeSnapshot)), [1]);
@@ -349,4 +350,38 @@ fn a_later_order_ends_an_earlier_one_and_its_copies() {
     replicas.hash("ab");
     replicas.keep(2, 11, 2);
     assert_eq!((replicas.stopped(), replicas.paused()), (vec![1], vec![2, 1]));
+}
+
+#[test]
+fn a_copy_survives_a_silent_source_and_a_second_command_for_the_same_node() {
+    let mut replicas = Replicas::voters(2);
+    replicas.keep(1, 10, 1);
+    replicas.hash("ab");
+    replicas.keep(1, 10, 1);
+    replicas.input(2, ComparisonInput::Paused(Slot(11)));
+    replicas.hash("a");
+    replicas.keep(1, 10, 3);
+    replicas.effects.clear();
+
+    let source = replicas.running.remove(&NodeId(1)).unwrap();
+    replicas.pass(10);
+    replicas.running.insert(NodeId(1), source);
+    replicas.keep(1, 12, 3);
+    let fetch = Input::FetchKeptState(Some((NodeId(1), Slot(12))));
+    let is_other = |effect: &_| !matches!(effect, UpkeepEffect::Roles(input) if *input == fetch);
+    assert_eq!(replicas.nodes_with(is_other), [0; 0]);
+}
+
+#[test]
+fn no_replica_of_a_kept_minority_serves_before_the_majority_has_stopped() {
+    let mut replicas = Replicas::voters(5);
+    replicas.hash("aaabb");
+    replicas.pass(2);
+    replicas.keep(4, 11, 1);
+    replicas.hash("---bb");
+    replicas.keep(4, 11, 3);
+    assert_eq!(replicas.stopped(), [4, 5]);
+    replicas.hash("aaabb");
+    replicas.keep(4, 11, 3);
+    assert_eq!(replicas.stopped(), [1, 2, 3]);
 }

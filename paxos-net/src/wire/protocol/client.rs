@@ -375,8 +375,8 @@ pub enum Response {
     Failure(Option<Box<FailurePage>>),
     /// The answer to [`Call::ReadResults`]. It may cover only the first of the slots.
     Results(Vec<ResultRecord>),
-    /// The answer to [`Call::KeepState`], for each replica. It is empty while the node does not have
-    /// that order: at the first call, and after a later order has replaced it.
+    /// The answer to [`Call::KeepState`], for each replica. It is empty while the node does not
+    /// have that order: at the first call, and after a later order has replaced it.
     Keeping(Vec<(NodeId, KeepProgress)>),
 }
 

@@ -109,6 +109,9 @@ pub struct NodeStatus {
     /// The replicas whose states provably differ from others, as far as it knows.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub differing: Vec<NodeId>,
+    /// Whether another state has prevailed over its own.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_outvoted: bool,
     /// Its view of the network.
     #[serde(default, with = "null_if_default")]
     pub network: NetworkDetails,

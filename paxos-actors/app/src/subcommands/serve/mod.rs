@@ -73,7 +73,8 @@ pub struct ServeCommand {
     #[arg(long)]
     never_drop: bool,
 
-    /// Start even if this program changes the results of commands in the log. Use it for one start
+    /// Start even if this program changes the results of commands in the log, and serve even if the
+    /// state differs from others. Use it for one start
     #[arg(long)]
     allow_differences: bool,
 

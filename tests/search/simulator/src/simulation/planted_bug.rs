@@ -29,6 +29,12 @@ pub trait PlantedBug {
         Comparison::ByBoth
     }
 
+    /// Whether the nodes get reports about live states. Those would show a planted difference
+    /// before the alarm that the bug is meant to test.
+    fn compares_live_states(&self) -> bool {
+        self.comparison() == Comparison::ByBoth
+    }
+
     /// Whether the roles check their own state after each input. A bug may edit that state, and
     /// the checks would then report it before the checker that the bug is meant to test.
     fn allows_role_checks(&self) -> bool {

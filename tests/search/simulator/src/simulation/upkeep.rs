@@ -250,9 +250,7 @@ impl World<'_> {
                 self.counts.hash_reports += 1;
             }
             // Unlike the alarms, this also runs where nodes have lost votes: no fork is a proof.
-            UpkeepMessage::State(_) if self.bug.comparison() == Comparison::ByCheckers => {
-                return Ok(());
-            }
+            UpkeepMessage::State(_) if !self.bug.compares_live_states() => return Ok(()),
             UpkeepMessage::State(_) => self.counts.state_reports += 1,
             UpkeepMessage::AskVersions { .. } | UpkeepMessage::Versions { .. } => {
                 (from, to, &message).hash(&mut self.hash);

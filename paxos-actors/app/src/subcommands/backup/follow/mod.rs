@@ -16,7 +16,7 @@ use anyhow::Context;
 use clap::Args;
 use paxos_actors::internal::{SnapshotDownload, Staging, check_is_empty, claim_folder};
 use paxos_core::Slot;
-use paxos_core::internal::{ClusterId, ResultRecord};
+use paxos_core::internal::{ClusterEntry, ClusterId, ResultRecord};
 use paxos_net::Client;
 use paxos_net::internal::keep_out_of_git;
 use serde_json::json;
@@ -72,6 +72,9 @@ struct Follower<'a> {
     listed: (Instant, Option<Slot>),
     /// The newest base to which the log does not lead.
     unreached: Option<Slot>,
+    /// The last slot in which the nodes have compared their states. An operator may have replaced
+    /// some of them, so the log before it may not lead to the state that serves.
+    compared: Option<Slot>,
     /// The first slot without results in the folder, and the earliest time to ask for them.
     results: (Slot, Instant),
 }
@@ -183,6 +186,7 @@ impl FollowOptions {
             base_age,
             listed: (now, None),
             unreached: None,
+            compared: None,
         };
         follower.report("following", follower.writer.next)?;
         Ok(follower)
@@ -208,6 +212,10 @@ impl Follower<'_> {
         loop {
             let (values, has_more) =
                 self.source.read(&self.writer, self.monitor.confirmed.get()).await?;
+            let is_comparison = |value| ClusterEntry::of(value) == Some(ClusterEntry::Compare);
+            if let Some(index) = values.iter().rposition(is_comparison) {
+                self.compared = Some(self.writer.next.plus(index as u64));
+            }
             self.writer.append(values, self.monitor.receipt(), has_more)?;
             self.monitor.stored.send_replace(self.writer.synced());
             if self.results.1 <= Instant::now() {
@@ -317,7 +325,9 @@ impl Follower<'_> {
         let (at, age) = self.base_age;
         let is_old = age.saturating_add(at.elapsed()) >= self.options.base_every;
         let FolderWriter { folder, next, .. } = &self.writer;
-        folder.bases.last().is_none_or(|end| (is_old && end < next) || self.listed.1 > Some(*end))
+        folder.bases.last().is_none_or(|end| {
+            (is_old && end < next) || self.listed.1 > Some(*end) || self.compared >= Some(*end)
+        })
     }
 
     /// Lost and damaged files count as a gap until they expire.
