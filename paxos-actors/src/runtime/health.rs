@@ -65,6 +65,7 @@ pub(crate) fn difference(router: &Router) -> Option<HealthFinding> {
     let ComparisonStatus { difference, has_stopped, copies_from, .. } =
         router.upkeep.status().comparison;
     let OpenDifference { next, is_outvoted } = difference?;
+    let has_switched = router.upkeep.status().required.stops_differing_replicas();
     let others = if is_outvoted {
         "the one that the other replicas serve"
     } else {
@@ -75,7 +76,9 @@ pub(crate) fn difference(router: &Router) -> Option<HealthFinding> {
     let effect = match copies_from {
         Some(NodeId(kept)) => format!("It copies the state of node {kept}: wait until that ends"),
         None if has_stopped => format!("It has stopped serving. {remedy}"),
-        None if router.setup.allows_differences => format!("It still serves. {remedy}"),
+        None if has_switched => format!(
+            "It still serves, as it does only under `dev` or with --allow-differences. {remedy}"
+        ),
         None => format!(
             "It still serves, and holds the switch to this release until you restart it with \
              --allow-differences. {remedy}"

@@ -53,7 +53,7 @@ pub struct StateReport {
     pub(crate) order: Option<KeepOrder>,
     /// The replica waits before this slot until it has fetched the kept state.
     pub(crate) paused_at: Option<Slot>,
-    /// The last order for which it has fetched a state, with the node of that order.
+    /// The last order that it has completed, with the node of that order.
     pub(crate) obeyed: Option<(Slot, NodeId)>,
 }
 
@@ -67,7 +67,7 @@ pub enum KeepProgress {
     Copying,
     /// It has the kept state, and serves.
     Agrees,
-    /// It has fetched the kept state, and later slots have made it differ again.
+    /// It has had the kept state, and later slots have made the replicas differ again.
     DiffersAgain,
     /// Its program has another version or other types, or it has applied other values.
     Incomparable,
@@ -82,18 +82,21 @@ impl LiveDigest {
     }
 
     /// The digest of a database, from the hash of its export.
-    pub fn of_export(log: LogDigest, export: ContentHash) -> Self {
-        let hash =
-            StateHash { bytes: export.exact, content: export.unordered, has_own_form: false };
-        LiveDigest::new(log, hash)
+    pub fn of_export(log: LogDigest, content: ContentHash) -> Self {
+        LiveDigest::new(log, StateHash { bytes: content.exact, content, has_own_form: false })
     }
 
     /// Whether the states are equal, apart from the order within sequences. `None` if the replicas
     /// have applied other values, which the fork check handles.
     pub(crate) fn agrees_with(&self, other: &LiveDigest) -> Option<bool> {
         let is_equal =
-            self.hash.bytes == other.hash.bytes || self.hash.content == other.hash.content;
+            self.equals(other) || self.hash.content.has_same_elements(other.hash.content);
         (self.values == other.values).then_some(is_equal)
+    }
+
+    /// Whether the states are equal, with the order within their sequences.
+    pub(crate) fn equals(&self, other: &LiveDigest) -> bool {
+        self.hash.bytes == other.hash.bytes || self.hash.content == other.hash.content
     }
 }
 

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::base::ids::Slot;
 use crate::encoding::layout::TypeLayout;
+use crate::encoding::survey::ContentHash;
 
 /// An item of a record of results. Each point belongs to the last types before it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -53,7 +54,7 @@ pub struct StateHash {
     /// Of its snapshot. The order of a `HashMap` or a new field changes it.
     pub(crate) bytes: u64,
     /// Of what serde shows of the decoded snapshot.
-    pub(crate) content: u64,
+    pub(crate) content: ContentHash,
     /// Whether the service has its own `restore`. Serde may then show only a part of the state, or
     /// converted values.
     pub(crate) has_own_form: bool,

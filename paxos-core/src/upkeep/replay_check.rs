@@ -68,7 +68,7 @@ impl ExpectedState {
         let has_own_form = hash.has_own_form || found.has_own_form;
         if hash.bytes == found.bytes {
             Some(true)
-        } else if hash.content == found.content {
+        } else if hash.content.has_same_elements(found.content) {
             (!has_own_form).then_some(true)
         } else {
             (comparable.state && (comparable.has_same_version || !has_own_form)).then_some(false)

@@ -84,7 +84,7 @@ fn operators_are_told_of_a_difference_and_can_keep_the_odd_state() {
         let name = format!("backup-{}", cluster.folder().read_dir().unwrap().count());
         let warning = back_up(&name, &["--quiet"]);
         assert!(!warning.contains("This copy has the state of node 3"), "{warning}");
-        warning.contains("the state of node 3 differs").then_some(())
+        warning.contains("have not prevailed: 3.").then_some(())
     });
     assert!(back_up("odd", &["--node", "3"]).contains("This copy has the state of node 3"));
 

@@ -100,8 +100,8 @@ async fn check(kept: &NodeStatus, client: &Client, force: bool) -> anyhow::Resul
         return Ok(());
     }
     let text = format!(
-        "node {node} differs, and clients use the state of {}. Keep that one. To replace it by the \
-         state of node {node}, copy it with `backup`, and use --force",
+        "node {node} differs, and clients use the state of {}. To replace that by the state of \
+         node {node}, copy it with `backup`, and then use --force",
         node_list(&serving)
     );
     Err(Fault::new(Exit::CheckFailed, text).into())
@@ -140,21 +140,20 @@ async fn keep(
 
 fn describe(NodeId(node): NodeId, progress: KeepProgress, NodeId(kept): NodeId) -> String {
     let text = match progress {
-        KeepProgress::Comparing => "compares its state".to_owned(),
+        KeepProgress::Comparing => "has not compared its state yet".to_owned(),
         KeepProgress::Copying => format!("copies the state of node {kept}"),
         KeepProgress::Agrees if node == kept => "keeps its state, and serves".to_owned(),
         KeepProgress::Agrees => format!("has the state of node {kept}, and serves"),
-        KeepProgress::DiffersAgain => format!(
-            "has copied the state of node {kept}, and differs again: correct the service, and run \
-             this command again"
-        ),
+        KeepProgress::DiffersAgain => {
+            "differs again: correct the service, and run this command again".to_owned()
+        }
         KeepProgress::Incomparable => format!(
-            "is unchanged, because it has another program or another log than node {kept}: see \
+            "was not compared, because it has another program or another log than node {kept}: see \
              `status`, and then run this command again"
         ),
         KeepProgress::Silent => format!(
-            "is unchanged, because node {kept} gets no reports from it: run this command again \
-             when it is back"
+            "was not compared, because node {kept} gets no reports from it: if it differs when it \
+             is back, run this command again"
         ),
     };
     format!("node {node} {text}")

@@ -224,10 +224,11 @@ fn differs(report: &NodeStatus) -> bool {
 }
 
 fn open_difference(report: &NodeStatus) -> String {
-    let names = Vec::from_iter(report.differing.iter().map(|node| format!("node {}", node.0)));
+    let names = Vec::from_iter(report.differing.iter().map(|node| node.0.to_string()));
     format!(
-        "the state of {} differs from others: see `status`. This copy has the state of node {}",
-        names.join(" and "),
+        "the replicas differ, and these nodes have not prevailed: {}. This copy has the state of \
+         node {}: see `status`",
+        names.join(", "),
         report.node.0
     )
 }

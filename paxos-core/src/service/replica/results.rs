@@ -43,7 +43,7 @@ impl StateCopy {
         let (decoded, default_layout) = default_methods::observe(&self.bytes, restore);
         Some(StateHash {
             bytes: XxHash3_64::oneshot(&self.bytes),
-            content: ContentHash::of_named_fields(&decoded.ok()?).ok()?.unordered,
+            content: ContentHash::of_named_fields(&decoded.ok()?).ok()?,
             has_own_form: default_layout.is_none(),
         })
     }
@@ -68,10 +68,9 @@ impl<S: StateMachine> Replica<S> {
     /// Like [`StateCopy::hash`], for the bytes of [`Replica::write_state`]. `None` also if the
     /// state cannot be decoded from a stream.
     pub fn hash_stream(from: &mut dyn Read) -> Option<StateHash> {
-        let content =
-            ContentHash::of_named_fields(&read_state::<S>(from, u64::MAX)?).ok()?.unordered;
+        let content = ContentHash::of_named_fields(&read_state::<S>(from, u64::MAX)?).ok()?;
         // Without an own form, equal bytes have equal content, so they need no hash of their own.
-        Some(StateHash { bytes: content, content, has_own_form: false })
+        Some(StateHash { bytes: content.exact, content, has_own_form: false })
     }
 
     /// The result of the slot that was applied last.

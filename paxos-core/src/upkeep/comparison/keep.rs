@@ -7,15 +7,16 @@
 //! 4. The paused replicas fetch that snapshot, from the kept node alone. They serve again when the
 //!    next comparison agrees.
 //!
-//! The order is in no log and on no disk. It ends with the operator's command and the copies that
-//! it has begun, so it cannot overwrite a replica that differs later for another reason.
+//! Each replica obeys an order once, at its first comparison with the kept node, and then returns
+//! to the ranking. The order is in no log and on no disk. So it cannot overwrite a replica that
+//! differs later, which may then be the correct one.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
 use super::{PATIENCE, StateComparison};
 use crate::base::ids::{NodeId, Slot, Time};
-use crate::protocol::comparison::{KeepOrder, KeepProgress, StateReport};
+use crate::protocol::comparison::{KeepOrder, KeepProgress, LiveDigest, StateReport};
 use crate::protocol::effect::Input;
 use crate::upkeep::routing::UpkeepEffect;
 
@@ -63,7 +64,7 @@ impl StateComparison {
         self.end_copy(out);
     }
 
-    /// Returns whether an order is in force. It then takes the place of the ranking.
+    /// Returns whether this replica has yet to complete an order. Until then, it ranks no states.
     pub(super) fn follow_orders(&mut self, now: Time, out: &mut Vec<UpkeepEffect>) -> bool {
         let has_copies = self.reports(now).any(|(_, report)| report.paused_at.is_some());
         if self.order_times.1 <= now && !has_copies {
@@ -78,15 +79,19 @@ impl StateComparison {
             self.end_copy(out);
         }
         let Some((from, kept)) = order else { return false };
-        // The comparisons before the order must not stop the kept node again when the order ends.
-        self.judged = self.judged.max(from.next());
+        let is_open = self.own.obeyed != order;
         if kept == self.me {
-            self.serve_as_kept(now, from, out);
+            self.save_for_copies(now, out);
+            if is_open {
+                self.prevail(now, from);
+            }
         } else {
             self.own.order = None;
-            self.obey((from, kept), out);
+            if is_open {
+                self.obey((from, kept), out);
+            }
         }
-        true
+        is_open
     }
 
     /// The slot of the own order, and how far each replica is with it.
@@ -112,24 +117,41 @@ impl StateComparison {
         if report.paused_at.is_some() {
             return KeepProgress::Copying;
         }
-        let has_copied = report.obeyed == Some((from, self.me));
-        match self.newest_agreement(report, from) {
-            Some((_, None)) => KeepProgress::Incomparable,
-            Some((_, Some(true))) if report.difference.is_none() => KeepProgress::Agrees,
-            Some((_, Some(false))) if has_copied => KeepProgress::DiffersAgain,
+        let has_obeyed = report.obeyed == Some((from, self.me));
+        match self.newest_pair(report, from).map(|(own, other)| own.agrees_with(&other)) {
+            Some(None) => KeepProgress::Incomparable,
+            _ if !has_obeyed => KeepProgress::Comparing,
+            Some(Some(true)) if report.difference.is_none() => KeepProgress::Agrees,
+            Some(Some(false)) => KeepProgress::DiffersAgain,
+            _ if self.has_stopped_again(from) => KeepProgress::DiffersAgain,
             _ => KeepProgress::Comparing,
         }
     }
 
-    fn serve_as_kept(&mut self, now: Time, from: Slot, out: &mut Vec<UpkeepEffect>) {
-        // Two states must not serve at once, so the kept one waits until the others have stopped.
-        let may_serve_another = |(_, report): (NodeId, &StateReport)| {
-            report.difference.is_none() && self.progress_of(report, from) == KeepProgress::Comparing
+    fn has_stopped_again(&self, from: Slot) -> bool {
+        self.own.obeyed == Some((from, self.me)) && self.own.difference.is_some()
+    }
+
+    /// Two states must not serve at once, so the kept node resumes only when each peer has agreed
+    /// or paused.
+    fn prevail(&mut self, now: Time, from: Slot) {
+        let order = Some((from, self.me));
+        let is_undecided = |(node, report): (NodeId, &StateReport)| {
+            let compares = self.progress_of(report, from) == KeepProgress::Comparing;
+            node != self.me && compares && report.obeyed != order
         };
-        let is_compared = self.own.digests.back().is_some_and(|digest| digest.next > from);
-        if is_compared && !self.reports(now).any(may_serve_another) {
+        if let Some(newest) = self.own.digests.back().filter(|digest| digest.next > from)
+            && !self.reports(now).any(is_undecided)
+        {
+            // The digests of a peer that has fallen silent must not stop this node again.
+            self.judged = newest.next.next();
             self.own.difference = None;
+            self.own.obeyed = order;
         }
+    }
+
+    /// Saves the live state at a later slot than those of the paused replicas.
+    fn save_for_copies(&mut self, now: Time, out: &mut Vec<UpkeepEffect>) {
         let paused_at = self.reports(now).filter_map(|(_, report)| report.paused_at).max();
         if let Some(paused_at) = paused_at
             && let Some(order) = &mut self.own.order
@@ -159,27 +181,25 @@ impl StateComparison {
             let fetch = copy.snapshot_end.map(|end| Input::FetchKeptState(Some((kept, end))));
             return out.extend(fetch.map(UpkeepEffect::Roles));
         }
-        match self.newest_agreement(report, from) {
-            // Like the kept node, this one waits until the other states have stopped.
-            Some((next, Some(true))) if report.difference.is_none() => {
-                self.conclude(next, Ordering::Greater)
-            }
-            Some((next, Some(false))) => {
-                self.conclude(next, Ordering::Less);
-                // A service that is still not deterministic would otherwise be copied for ever.
-                if self.own.obeyed != Some(order) {
-                    self.copy = Some(KeptStateCopy { order, snapshot_end: None });
-                    out.push(UpkeepEffect::Pause(true));
-                }
-            }
-            _ => {}
+        let Some((own, other)) = self.newest_pair(report, from) else { return };
+        if own.agrees_with(&other).is_none() {
+            return;
+        }
+        // Another order within a sequence stops no replica, but the operator wants this very state.
+        if own.equals(&other) {
+            self.judged = own.next;
+            self.own.obeyed = Some(order);
+        } else {
+            self.conclude(own.next, Ordering::Less);
+            self.copy = Some(KeptStateCopy { order, snapshot_end: None });
+            out.push(UpkeepEffect::Pause(true));
         }
     }
 
-    /// The newest state after slot `from` that both replicas have hashed, and whether they agree.
-    fn newest_agreement(&self, report: &StateReport, from: Slot) -> Option<(Slot, Option<bool>)> {
+    /// The own digest and that of a peer, of the newest common state after slot `from`.
+    fn newest_pair(&self, report: &StateReport, from: Slot) -> Option<(LiveDigest, LiveDigest)> {
         let mut own = self.own.digests.iter().rev().take_while(|own| own.next > from);
-        own.find_map(|own| Some((own.next, own.agrees_with(report.at(own.next)?))))
+        own.find_map(|own| Some((*own, *report.at(own.next)?)))
     }
 
     fn end_copy(&mut self, out: &mut Vec<UpkeepEffect>) {

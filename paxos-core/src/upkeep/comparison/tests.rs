@@ -348,6 +348,8 @@ fn a_later_order_ends_an_earlier_one_and_its_copies() {
     assert_eq!(replicas.nodes_with(|effect| matches!(effect, UpkeepEffect::Pause(false))), [2]);
     assert_eq!(replicas.node(1).own.order, None);
     replicas.hash("ab");
+    replicas.keep(2, 11, 1);
+    replicas.input(1, ComparisonInput::Paused(Slot(12)));
     replicas.keep(2, 11, 2);
     assert_eq!((replicas.stopped(), replicas.paused()), (vec![1], vec![2, 1]));
 }
@@ -382,6 +384,43 @@ fn no_replica_of_a_kept_minority_serves_before_the_majority_has_stopped() {
     replicas.keep(4, 11, 3);
     assert_eq!(replicas.stopped(), [4, 5]);
     replicas.hash("aaabb");
+    replicas.keep(4, 11, 1);
+    for node in 1..=3 {
+        replicas.input(node, ComparisonInput::Paused(Slot(13)));
+    }
     replicas.keep(4, 11, 3);
     assert_eq!(replicas.stopped(), [1, 2, 3]);
+}
+
+#[test]
+fn an_order_does_not_overwrite_replicas_that_differ_only_after_they_have_agreed() {
+    let mut replicas = Replicas::voters(3);
+    replicas.keep(1, 10, 1);
+    replicas.hash("aaa");
+    replicas.keep(1, 10, 3);
+    assert_eq!(replicas.progress(1), [KeepProgress::Agrees; 3]);
+    replicas.hash("bcc");
+    replicas.keep(1, 10, 3);
+    assert_eq!((replicas.ever_stopped(), replicas.paused()), (vec![1], vec![]));
+    assert_eq!(replicas.progress(1), [KeepProgress::DiffersAgain; 3]);
+}
+
+#[test]
+fn another_order_within_a_sequence_stops_nothing_and_is_replaced_by_a_kept_state() {
+    let mut replicas = Replicas::voters(2);
+    let hash_sequences = |replicas: &mut Replicas| {
+        replicas.hash("");
+        let log = LogDigest { next: replicas.next, values: 0, replies: ContentHash::default() };
+        for (node, sequence) in [(1, vec![1, 2]), (2, vec![2, 1])] {
+            let digest = LiveDigest::of_export(log, ContentHash::of_value(&sequence).unwrap());
+            replicas.input(node, ComparisonInput::Digest(digest, Duration::ZERO));
+        }
+    };
+    hash_sequences(&mut replicas);
+    replicas.pass(5);
+    assert_eq!(replicas.ever_stopped(), [0; 0]);
+    replicas.keep(1, 11, 1);
+    hash_sequences(&mut replicas);
+    replicas.keep(1, 11, 1);
+    assert_eq!(replicas.paused(), [2]);
 }
