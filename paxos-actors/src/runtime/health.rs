@@ -60,7 +60,7 @@ pub(crate) fn alarms(router: &Router) -> Vec<String> {
     [router.forks.alarms(), router.upkeep.status().alarms.clone(), difference].concat()
 }
 
-/// The finding of a replica whose state provably differs from others.
+/// The finding of a replica that provably differs from others.
 pub(crate) fn difference(router: &Router) -> Option<HealthFinding> {
     let ComparisonStatus { difference, has_stopped, copies_from, .. } =
         router.upkeep.status().comparison;

@@ -76,7 +76,7 @@ pub enum KeepProgress {
 }
 
 impl LiveDigest {
-    /// The digest of a state in memory, whose replica had the running hashes `log`.
+    /// The digest of a state in memory. `log` has the running hashes of its replica.
     pub fn new(log: LogDigest, hash: StateHash) -> Self {
         LiveDigest { next: log.next, values: log.values, hash }
     }

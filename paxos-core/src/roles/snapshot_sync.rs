@@ -201,7 +201,7 @@ impl SnapshotSync {
     }
 
     /// Whether a slot below `end` is neither in the log nor in a snapshot of this node. The log is
-    /// of no use to a replica whose state is replaced.
+    /// of no use while an operator replaces the state.
     fn needs(&self, end: Slot) -> bool {
         let is_useful = self.kept_state.map_or(self.next < end, |(_, kept_end)| kept_end <= end);
         is_useful && !self.covers(end)

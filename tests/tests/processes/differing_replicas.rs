@@ -1,4 +1,4 @@
-//! A node whose program gives a command another effect stops serving, until a state is kept.
+//! A node with an edited program stops serving, until a state is kept.
 
 use paxos_tests::processes::cluster::path_text;
 use paxos_tests::processes::failing::CORRECTED;

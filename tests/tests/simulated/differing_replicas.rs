@@ -1,4 +1,4 @@
-//! Complete nodes whose states differ: which ones serve, and how an operator keeps one state.
+//! Complete nodes with different states: which ones serve, and how an operator keeps one state.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -27,7 +27,7 @@ const STOP_TIME: u32 = 10;
 /// A state with this much padding is not hashed every second.
 const LARGE: usize = 300_000;
 
-/// A sum whose replicas a test can make differ.
+/// A sum, in which a test can plant an error on each replica.
 #[derive(Default, Serialize, Deserialize)]
 struct Ledger {
     sum: u64,

@@ -161,7 +161,7 @@ impl SnapshotDownload {
         Ok((BackupManifest::new(self.cluster, end.0 - 1, bytes, !self.without_quorum), copy))
     }
 
-    /// Only an operator who names a node gets a state that differs from others.
+    /// A state that differs from others is copied only if the operator has named its node.
     async fn status_if_usable(
         &self,
         client: &Client,

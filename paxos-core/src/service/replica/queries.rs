@@ -1,4 +1,4 @@
-//! Answers queries, and decides who may watch.
+//! Answers queries, and checks the access of watchers.
 
 use bytes::Bytes;
 

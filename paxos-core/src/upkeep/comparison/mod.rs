@@ -1,4 +1,4 @@
-//! Stops a replica whose live state provably differs from those of its peers.
+//! Stops a replica if its live state provably differs from those of its peers.
 //!
 //! A small state is hashed every second, at slots that the replicas share. A large state or a
 //! database is hashed where the log has a [`ClusterEntry::Compare`], which the leader proposes
@@ -46,7 +46,7 @@ pub struct ComparisonStatus {
     pub difference: Option<OpenDifference>,
     /// Whether this replica refuses clients because of it.
     pub has_stopped: bool,
-    /// The node whose state this replica fetches.
+    /// The node from which this replica fetches a kept state.
     pub copies_from: Option<NodeId>,
     /// All replicas with an open difference, as far as this node knows.
     pub differing: Vec<NodeId>,

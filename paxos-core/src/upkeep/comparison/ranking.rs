@@ -1,7 +1,7 @@
 //! Ranks the groups of equal states at one slot.
 //!
 //! Groups rank by their voters, and then by their other replicas. A replica serves only if its
-//! group alone ranks first. Witnesses and silent nodes count for nobody. Nor does a replica that
+//! group alone ranks first. Witnesses and silent nodes do not count. Nor does a replica that
 //! has been outvoted before: if one of the two others restarts, it must not stop the second one.
 
 use std::cmp::Ordering;

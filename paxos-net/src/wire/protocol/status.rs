@@ -106,7 +106,7 @@ pub struct NodeStatus {
     /// The alarms about its replica, as text.
     #[serde(default)]
     pub alarms: Vec<String>,
-    /// The replicas whose states provably differ from others, as far as it knows.
+    /// The replicas that provably differ from others, as far as it knows.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub differing: Vec<NodeId>,
     /// Whether another state has prevailed over its own.

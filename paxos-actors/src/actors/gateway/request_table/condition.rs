@@ -19,7 +19,7 @@ pub(crate) struct GatewayCondition {
     pub(crate) is_replica_stuck: bool,
     /// After a fork, a node only answers requests about itself, which include those of a backup.
     pub(crate) has_forked: bool,
-    /// A replica whose state differs from others refuses commands, queries and watches.
+    /// A replica that differs from others refuses commands, queries and watches.
     pub(crate) differs: bool,
     /// A cluster that has yet to promote its listed peers refuses commands, queries and watches.
     pub(crate) is_forming: bool,

@@ -93,7 +93,7 @@ impl StateStore for DatabaseStore {
         Ok(self.committer.watch_space(replica, &self.router)?)
     }
 
-    /// The commit after this slot lends a view, whose export is hashed while commands continue.
+    /// The commit after this slot lends a view. Its export is hashed while commands continue.
     fn hash_live_state(&mut self, replica: &mut dyn AnyReplica) -> Option<StateHash> {
         self.views.order_comparison(replica.next());
         None
