@@ -68,6 +68,8 @@ async function run(request) {
     }
   };
   const further = request.method === "lock" ? [work] : [];
+  // The options come after the optional arguments of a method.
+  if (["send", "fetch"].includes(request.method)) request.arguments.length = 2;
   const result = target[request.method](...request.arguments, ...further, options);
   if (result[Symbol.asyncIterator]) {
     for await (const item of result) send({ id: request.id, item });
@@ -80,7 +82,8 @@ for await (const line of createInterface({ input: process.stdin })) {
   const request = JSON.parse(line, exact);
   run(request).then(
     (result) => send({ id: request.id, result }),
-    ({ name, message, key }) => send({ id: request.id, error: name, text: message, key }),
+    ({ name, message, key, status, code, detail }) =>
+      send({ id: request.id, error: name, text: message, key, status, code, detail }),
   );
 }
 process.exit();

@@ -102,7 +102,7 @@ def serve(request, loop):
         send(id=request["id"], result=result)
     except Exception as error:
         send(id=request["id"], error=type(error).__name__, text=str(error),
-             key=getattr(error, "key", None))
+             **{name: getattr(error, name, None) for name in ("key", "status", "code", "detail")})
 
 
 def main():

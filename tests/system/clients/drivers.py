@@ -21,6 +21,8 @@ class CallFailed(Failed):
     def __init__(self, answer):
         super().__init__(f"{answer['error']}: {answer['text']}")
         self.name, self.key = answer["error"], answer.get("key")
+        self.text, self.status = answer["text"], answer.get("status")
+        self.code, self.detail = answer.get("code"), answer.get("detail")
 
 
 def expect(found, expected):

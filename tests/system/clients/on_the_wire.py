@@ -46,6 +46,26 @@ def check_equal_bytes(_, driver):
         expect(node.requests[-1][1], "/v1/counters/a%2Eb%20%28%C3%A9%29%21%2A%27~/incr")
 
 
+def check_requests_of_methods(_, driver):
+    name, escaped = "../a?b#é %", "%2E%2E%2Fa%3Fb%23%C3%A9%20%25"
+    with StandIn(lambda got: got.answer(200, {"v": 1, "result": None, "slot": 5})) as node:
+        client = driver.connect(node.url)
+        expect(client.call("send", name), None)
+        client.call("send", "book", {"seat": 2**64 - 1, "row": "é"}, key="mine")
+        read = client.call("fetch", name, level="stale")
+        expect((read["answer"], read["slot"]), (None, 5))
+        expect([(path, body.decode()) for _, path, _, body in node.requests],
+               [(f"/v1/command/{escaped}", "{}"),
+                ("/v1/command/book", '{"row":"é","seat":18446744073709551615}'),
+                (f"/v1/query/{escaped}?read=stale", "{}")])
+        expect(node.keys()[1:], ["mine", None])
+    # No client of release 0.5.0 has called a method, so there is no older form to try.
+    reused = {"v": 1, "error": "other bytes", "code": "key_reused"}
+    with StandIn(lambda got: got.answer(422, reused)) as node:
+        failed = driver.connect(node.url).error("send", name, key="mine")
+        expect((failed.name, len(node.requests)), ("OutcomeUnknown", 1))
+
+
 def check_repeats(place, driver):
     """Also with the keys of a client of release 0.5.0, which has sent these bytes."""
     url, name = f"http://{place.counter.http[1]}", f"repeats.{driver.name}"
@@ -242,6 +262,6 @@ def check_damaged_lists(driver, file):
                 require(failed.name in (*REFUSALS, "SSLError", "Error"), str(failed))
 
 
-CHECKS = [check_addresses, check_equal_bytes, check_repeats, check_retry_after,
-          check_forms_of_answers, check_surplus_answer, check_endless_answers, check_streams,
-          check_fast_stream, check_revoked_node]
+CHECKS = [check_addresses, check_equal_bytes, check_requests_of_methods, check_repeats,
+          check_retry_after, check_forms_of_answers, check_surplus_answer, check_endless_answers,
+          check_streams, check_fast_stream, check_revoked_node]

@@ -6,7 +6,7 @@ import threading
 from contextlib import suppress
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
-REPLY = {"reply": 7, "answer": 7, "value": 7, "slot": 1, "session": 1, "token": 1}
+REPLY = {"reply": 7, "answer": 7, "result": 7, "value": 7, "slot": 1, "session": 1, "token": 1}
 
 
 class Exchange(BaseHTTPRequestHandler):

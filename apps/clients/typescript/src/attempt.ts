@@ -1,6 +1,6 @@
 import type { Connection } from "./connection.js";
 import { type Outcome, failureOf, outcomeOf } from "./failures.js";
-import type { Address, Nodes, Request } from "./nodes.js";
+import { type Address, type Nodes, type Request, namesMethod } from "./nodes.js";
 
 /** One request on one connection. */
 export class Attempt {
@@ -29,7 +29,7 @@ export class Attempt {
     }
     this.connection.send(`${text}\r\n${body ?? ""}`, (response, error) => {
       if (error) this.#end(failureOf(error, this.isSent));
-      else if (response.isComplete) this.#end(outcomeOf(response, field));
+      else if (response.isComplete) this.#end(outcomeOf(response, field, namesMethod(path)));
     });
   }
 

@@ -1,7 +1,7 @@
 import type { Tick } from "./alarms.js";
 import { Attempt } from "./attempt.js";
 import { OutcomeUnknown, PaxosError, Rejected, Suspected, Unavailable } from "./errors.js";
-import type { Answer, Failure } from "./failures.js";
+import { type Answer, type Failure, isUnreachable } from "./failures.js";
 import type { Address, Nodes, Request } from "./nodes.js";
 import { type Turn, onAbort } from "./waits.js";
 
@@ -92,6 +92,7 @@ export class Call<T> {
       this.#onFailure(attempt, attempt.outcome, now);
       this.#nextAt = Math.min(this.#nextAt, now + this.#pause());
     }
+    this.#endIfUnrecognized(now);
     if (!(now < this.#deadline) || this.#signal?.aborted || this.#isClosed()) this.#giveUp();
     if (this.#turn && !this.#turn.hasCome) {
       // The same alarm usually serves the first attempt too.
@@ -101,6 +102,31 @@ export class Call<T> {
       this.#wakeAt(this.#nextAt, onEvent);
     }
     return undefined;
+  }
+
+  /** Throws once each node is unreachable or does not know the call. */
+  #endIfUnrecognized(now: number): void {
+    if (!this.#failures || this.#open.some((attempt) => attempt.isSent)) return;
+    const { addresses } = this.nodes;
+    const unrecognized = [...this.#failures]
+      .map(([{ url }, { failure }]) => ({ url, failure }))
+      .filter(({ failure }) => failure.kind === "unrecognized");
+    // A node that only lacks an argument (400) says more than one that lacks the method (404).
+    const [best] = unrecognized.toSorted((one, other) => one.failure.status - other.failure.status);
+    if (!best) return;
+    if (unrecognized.length === addresses.length) throw this.#errorOf(best.url, best.failure);
+    // Only a node that knows the call can report the outcome of an earlier attempt, so the call
+    // then waits for such a node. Otherwise a typing error must not cost the whole timeout.
+    const unreachable = addresses.filter((address) => this.#isUnreachable(address, now)).length;
+    if (unrecognized.length + unreachable === addresses.length && !this.#mayHaveRun) this.#giveUp();
+  }
+
+  /** A node also counts if the client could not send it the request within the patience. */
+  #isUnreachable(address: Address, now: number): boolean {
+    const failed = this.#failures?.get(address);
+    if (failed) return isUnreachable(failed.failure);
+    const oldest = this.#open.find((attempt) => attempt.address === address);
+    return oldest !== undefined && oldest.began + this.patience <= now;
   }
 
   #wakeAt(wanted: number, onEvent: () => void): void {
@@ -209,13 +235,16 @@ export class Call<T> {
     const pause = Math.min(retryAfterMs, this.request.isUrgent ? this.patience : Infinity);
     this.#failures ??= new Map();
     this.#failures.set(attempt.address, { notBefore: now + pause, failure });
+    // All nodes share the cluster's version. A further attempt could only lose its answer, and
+    // leave the outcome unknown.
+    if (failure.code === "too_new") throw new Unavailable(failure.text, failure.code);
     const denies = (address: Address): boolean =>
       this.#failures?.get(address)?.failure.kind === "denied";
     if (kind === "final" || this.nodes.addresses.every(denies)) {
       this.isKeyReused = failure.code === "key_reused";
       throw this.#errorOf(attempt.address.url, failure);
     }
-    if (kind !== "unsent" && kind !== "denied") this.#mayHaveRun = true;
+    if (!["unsent", "denied", "unrecognized"].includes(kind)) this.#mayHaveRun = true;
     if (kind === "died") this.#deaths += 1;
     if (kind === "died" || kind === "silent") this.#lost += 1;
     if (this.request.isQuery && this.#lost >= DEATHS_MAX) {
@@ -224,9 +253,12 @@ export class Call<T> {
     }
   }
 
-  #errorOf(url: string, { text, status, code }: Failure): PaxosError {
+  #errorOf(url: string, { kind, text, status, code, detail }: Failure): PaxosError {
     if (code === "suspected") return new Suspected(text);
-    const hasLookedUpKey = code !== "outcome_unknown" && [400, 403, 409].includes(status);
+    // The service has answered for this key, so each other attempt gets the same error.
+    if (code === "refused") return new Rejected(text, status, code, detail);
+    const isUnchecked = code === "outcome_unknown" || kind === "unrecognized";
+    const hasLookedUpKey = !isUnchecked && [400, 403, 409].includes(status);
     // Another node may still run a request that this one cannot read, such as during an upgrade.
     const isOpen = hasLookedUpKey
       ? status === 400 && this.#hasOpenAttempt()

@@ -2,7 +2,7 @@ import { Call } from "./calls.js";
 import { tlsOptions } from "./credentials.js";
 import { newKey } from "./keys.js";
 import { type HeldLock, type LockOptions, LockSession } from "./lock.js";
-import { Nodes, type Request, segment, withParameters } from "./nodes.js";
+import { Nodes, type Request, namesMethod, segment, withParameters } from "./nodes.js";
 import { follow } from "./streams.js";
 import { encode } from "./values.js";
 import type { Integer, Lagged, Message, Read, ReadLevel, ServiceEvent } from "./values.js";
@@ -95,6 +95,27 @@ export class Client {
   }
 
   /**
+   * Runs the command with this name once, and returns the JSON of its result. It fails with
+   * `NoEffect` or `OutcomeUnknown`. If the method returns an error, `Rejected.detail` has it.
+   */
+  async send<R = unknown>(
+    name: string,
+    args: object = {},
+    options: CommandOptions = {},
+  ): Promise<R> {
+    return this.change<R>("POST", `/v1/command/${segment(name)}`, "result", args, options);
+  }
+
+  /** Runs the query with this name. Returns its result as `answer`, with the state's slot. */
+  async fetch<A = unknown>(
+    name: string,
+    args: object = {},
+    options: ReadOptions = {},
+  ): Promise<Read<A>> {
+    return this.#read<A>(`/v1/query/${segment(name)}`, "result", args, options);
+  }
+
+  /**
    * Runs a command once, and returns its reply. Both have the JSON form of their types.
    * It fails with `NoEffect` or `OutcomeUnknown`.
    */
@@ -108,12 +129,8 @@ export class Client {
   }
 
   /** Like `query`, with the slot of the state that has answered. */
-  async read<A = unknown>(query: unknown, options: ReadOptions = {}): Promise<Read<A>> {
-    const path = withParameters("/v1/query", { read: options.level });
-    const text = encode(query, "as given");
-    const request: Request = { method: "POST", path, field: "answer", body: text, isQuery: true };
-    const body = await this.call<ReadFields & { answer: A }>(request, options);
-    return readOf(body.answer, body);
+  read<A = unknown>(query: unknown, options: ReadOptions = {}): Promise<Read<A>> {
+    return this.#read<A>("/v1/query", "answer", query, options);
   }
 
   /** Yields each event once and in order. It waits for the cluster without a limit. */
@@ -170,7 +187,7 @@ export class Client {
     try {
       return (await call.run(timeoutMs, signal))[field] as T;
     } catch (error) {
-      if (!(call.isKeyReused && plainBody)) throw error;
+      if (!(call.isKeyReused && plainBody) || namesMethod(path)) throw error;
     }
     const plainPath = path.replace(/%2[1789AE]/g, decodeURIComponent);
     const plain = { ...request, path: plainPath, body: plainBody };
@@ -181,6 +198,19 @@ export class Client {
   /** @internal */
   call<T>(request: Request, { timeoutMs, signal }: CallOptions): Promise<T> {
     return new Call<T>(this.nodes, request).run(timeoutMs ?? this.#timeout, signal);
+  }
+
+  async #read<A>(
+    route: string,
+    field: string,
+    query: unknown,
+    options: ReadOptions,
+  ): Promise<Read<A>> {
+    const path = withParameters(route, { read: options.level });
+    const text = encode(query, "as given");
+    const request: Request = { method: "POST", path, field, body: text, isQuery: true };
+    const body = await this.call<ReadFields & Record<string, unknown>>(request, options);
+    return readOf(body[field] as A, body);
   }
 }
 

@@ -14,13 +14,23 @@ export class Rejected extends NoEffect {
     readonly status: number,
     /** Distinguishes errors with one status, such as `dropped`. */
     readonly code?: string,
+    /** With the code `refused`: the JSON of the error that the method has returned. */
+    readonly detail?: unknown,
   ) {
     super(message);
   }
 }
 
 /** No node could serve the call in time. A new call is safe. */
-export class Unavailable extends NoEffect {}
+export class Unavailable extends NoEffect {
+  constructor(
+    message: string,
+    /** It is `too_new` if the version that the cluster runs does not have the call yet. */
+    readonly code?: string,
+  ) {
+    super(message);
+  }
+}
 
 /** Two nodes have died with the query. Each repeat may end two more, so read their logs. */
 export class Suspected extends NoEffect {}

@@ -12,18 +12,21 @@ const KEY_REUSED = "idempotency key was used for another";
  *
  * - `unsent`: the node has not received the request, or has declined it for now.
  * - `denied`: the node has refused the certificate of the client, and has not read the request.
+ * - `unrecognized`: the node does not know the method or an argument. A newer program may.
  * - `unknown`: the node, or a proxy, cannot say whether the command has run.
  * - `silent`: a proxy has stopped waiting for the node.
  * - `died`: the connection has ended while the node had the request.
  * - `final`: another attempt would not help.
  */
 export interface Failure {
-  kind: "unsent" | "denied" | "unknown" | "silent" | "died" | "final";
+  kind: "unsent" | "denied" | "unrecognized" | "unknown" | "silent" | "died" | "final";
   text: string;
   status: number;
   code?: string;
   /** The time for which the node wants no further attempt. */
   retryAfterMs?: number;
+  /** The error that a method of the service has returned. */
+  detail?: unknown;
 }
 
 export interface Answer {
@@ -34,7 +37,7 @@ export interface Answer {
 export type Outcome = Answer | Failure;
 
 /** A successful answer has this field. */
-export function outcomeOf(response: Response, field: string): Outcome {
+export function outcomeOf(response: Response, field: string, namesMethod = false): Outcome {
   const { status } = response;
   let body: Record<string, unknown>;
   try {
@@ -55,6 +58,13 @@ export function outcomeOf(response: Response, field: string): Outcome {
     const text = `status ${status} without an answer of a node`;
     return { kind, text, status, code: "outcome_unknown", retryAfterMs };
   }
+  // The service chooses the status and the text of its errors, so neither has its usual meaning.
+  if (code === "refused") return { kind: "final", text: error, status, code, detail: body.detail };
+  // Up to release 0.5.0, a node has no paths for methods, and gives no code.
+  const reason = code ?? (status === 404 ? "unknown_method" : undefined);
+  if (namesMethod && (reason === "unknown_method" || reason === "unknown_argument")) {
+    return { kind: "unrecognized", text: error, status, code: reason, retryAfterMs: Infinity };
+  }
   if (code === "key_reused" || (status === 400 && error.includes(KEY_REUSED))) {
     const text = "an earlier request with this key had other content, so look up its result";
     return { kind: "final", text, status: 422, code: "key_reused" };
@@ -71,6 +81,11 @@ export function failureOf(error: unknown, isSent: boolean): Failure {
     return { kind: "denied", text, status: 401, code: "outcome_unknown" };
   }
   return { kind: isSent ? "died" : "unsent", text: message || code || name, status: 0 };
+}
+
+/** Whether the attempt has ended before the node could get the request. */
+export function isUnreachable({ kind, status }: Failure): boolean {
+  return kind === "denied" || (kind === "unsent" && status === 0);
 }
 
 /** The header has a number of seconds, or a date. */

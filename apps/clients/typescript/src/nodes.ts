@@ -137,6 +137,10 @@ export class Nodes {
   }
 }
 
+export function namesMethod(path: string): boolean {
+  return path.startsWith("/v1/command/") || path.startsWith("/v1/query/");
+}
+
 /** A name as one part of a path, as the Python client writes it. A proxy might resolve `..`. */
 export function segment(name: string): string {
   const escape = (sign: string): string => `%${sign.charCodeAt(0).toString(16).toUpperCase()}`;

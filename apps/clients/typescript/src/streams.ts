@@ -74,7 +74,7 @@ export async function* follow<Body, Item>(
       denials = failure.kind === "denied" ? denials + 1 : 0;
       const isLasting = failure.kind === "final" && LASTING_STATUSES.includes(failure.status);
       if (isLasting || denials === addresses.length) {
-        throw new Rejected(failure.text, failure.status, failure.code);
+        throw new Rejected(failure.text, failure.status, failure.code, failure.detail);
       }
       failures += 1;
       if (failures === 2 * addresses.length) {

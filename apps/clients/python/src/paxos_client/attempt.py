@@ -26,6 +26,9 @@ class Request:
     """It keeps or ends a session of a lock, so it waits for no other call."""
     outlives_client: bool = False
 
+    def names_method(self) -> bool:
+        return self.path.startswith(("/v1/command/", "/v1/query/"))
+
 
 class Attempt:
     def __init__(
@@ -87,10 +90,11 @@ class Attempt:
             self.connection.close()
 
     def on_response(self, error: Exception | None) -> None:
+        response = self.connection.response
         if error:
             self.outcome = failure_of(error, self.is_sent())
-        elif self.connection.response.is_complete:
-            self.outcome = outcome_of(self.connection.response, self.request.field)
+        elif response.is_complete:
+            self.outcome = outcome_of(response, self.request.field, self.request.names_method())
         else:
             return
         self.on_end()

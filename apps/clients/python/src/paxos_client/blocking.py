@@ -2,7 +2,7 @@
 
 import asyncio
 import threading
-from collections.abc import Callable, Generator, Iterator, Sequence
+from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
 from concurrent.futures import Future
 from contextlib import contextmanager, suppress
 from pathlib import Path
@@ -48,6 +48,26 @@ class Client:
     def close(self) -> None:
         """Also ends the calls and watches of other threads."""
         Job(self._inner.close()).result()
+
+    def send(
+        self,
+        name: str,
+        arguments: Mapping[str, Any] | None = None,
+        *,
+        key: str | None = None,
+        timeout: float | None = None,
+    ) -> Any:
+        return Job(self._inner.send(name, arguments, key=key, timeout=timeout)).result()
+
+    def fetch(
+        self,
+        name: str,
+        arguments: Mapping[str, Any] | None = None,
+        level: ReadLevel = "linearizable",
+        *,
+        timeout: float | None = None,
+    ) -> Read[Any]:
+        return Job(self._inner.fetch(name, arguments, level, timeout=timeout)).result()
 
     def command(self, command: Any, *, key: str | None = None, timeout: float | None = None) -> Any:
         return Job(self._inner.command(command, key=key, timeout=timeout)).result()

@@ -97,6 +97,8 @@ class Call:
             if attempt.outcome:
                 self.on_failure(attempt, attempt.outcome, now)
                 self.next_at = min(self.next_at, now + self.pause())
+        if self.failures:
+            self.end_if_unrecognized(now)
         if now >= self.deadline or self.is_interrupted():
             raise self.unanswered()
         step = self.step
@@ -110,6 +112,31 @@ class Call:
             self.alarm.discard(step)
         self.alarm = self.pool.alarms.at(wake_at)
         self.alarm.add(step)
+
+    def end_if_unrecognized(self, now: float) -> None:
+        """Raises an error once each node is unreachable or does not know the call."""
+        unrecognized = [
+            (address, failure)
+            for address, failure in self.failures.items()
+            if failure.kind is Kind.UNRECOGNIZED
+        ]
+        if not unrecognized or any(attempt.is_sent() for attempt in self.open):
+            return
+        # A node that only lacks an argument (400) says more than one that lacks the method (404).
+        if len(unrecognized) == len(self.nodes.addresses):
+            address, failure = min(unrecognized, key=lambda pair: pair[1].status)
+            raise self.error_of(address.url, failure)
+        # Only a node that knows the call can report the outcome of an earlier attempt, so the call
+        # then waits for such a node. Otherwise a typing error must not cost the whole timeout.
+        unreachable = sum(self.is_unreachable(address, now) for address in self.nodes.addresses)
+        if len(unrecognized) + unreachable == len(self.nodes.addresses) and not self.may_have_run:
+            raise self.unanswered()
+
+    def is_unreachable(self, address: Address, now: float) -> bool:
+        """A node also counts if the client could not send it the request within the patience."""
+        if failure := self.failures.get(address):
+            return failure.is_unreachable()
+        return address in self.not_before and self.not_before[address] <= now
 
     def stop_attempts(self) -> None:
         while self.open:
@@ -183,11 +210,15 @@ class Call:
         # A longer pause could cost the lock.
         pause_max = self.patience if self.request.is_urgent else failure.retry_after
         self.not_before[attempt.address] = now + min(failure.retry_after, pause_max)
+        # All nodes share the cluster's version. A further attempt could only lose its answer, and
+        # leave the outcome unknown.
+        if failure.code == "too_new":
+            raise Unavailable(failure.text, failure.code)
         denials = sum(other.kind is Kind.DENIED for other in self.failures.values())
         if failure.kind is Kind.FINAL or denials == len(self.nodes.addresses):
             self.is_key_reused = failure.code == "key_reused"
             raise self.error_of(attempt.address.url, failure)
-        self.may_have_run |= failure.kind not in (Kind.UNSENT, Kind.DENIED)
+        self.may_have_run |= failure.kind not in (Kind.UNSENT, Kind.DENIED, Kind.UNRECOGNIZED)
         self.deaths += failure.kind is Kind.DIED
         self.lost += failure.kind in (Kind.DIED, Kind.SILENT)
         if self.request.is_query and self.lost >= DEATHS_MAX:
@@ -198,7 +229,11 @@ class Call:
     def error_of(self, url: str, failure: Failure) -> PaxosError:
         if failure.code == "suspected":
             return Suspected(failure.text)
-        if failure.code == "outcome_unknown" or failure.status not in (400, 403, 409):
+        if failure.code == "refused":
+            # The service has answered for this key, so each other attempt gets the same error.
+            return Rejected(failure.text, failure.status, failure.code, failure.detail)
+        is_unchecked = failure.code == "outcome_unknown" or failure.kind is Kind.UNRECOGNIZED
+        if is_unchecked or failure.status not in (400, 403, 409):
             is_open = self.is_outcome_open()
         else:
             # The node has looked for earlier effects of this key. But another node may still run a

@@ -65,6 +65,34 @@ class AsyncClient:
         """Ends all connections, calls and watches, and leaves the queues of locks."""
         await self._nodes.close()
 
+    async def send(
+        self,
+        name: str,
+        arguments: Mapping[str, Any] | None = None,
+        *,
+        key: str | None = None,
+        timeout: float | None = None,
+    ) -> Any:
+        """Runs the command with this name once, and returns the JSON of its result.
+
+        Raises `NoEffect` or `OutcomeUnknown`. If the method returns an error, `Rejected.detail`
+        has it. Give `key` only to repeat an earlier call.
+        """
+        path = f"/v1/command/{segment(name)}"
+        return await self._change("POST", path, "result", dict(arguments or {}), key, timeout)
+
+    async def fetch(
+        self,
+        name: str,
+        arguments: Mapping[str, Any] | None = None,
+        level: ReadLevel = "linearizable",
+        *,
+        timeout: float | None = None,
+    ) -> Read[Any]:
+        """Runs the query with this name. Returns its result as `answer`, with the state's slot."""
+        path = f"/v1/query/{segment(name)}"
+        return await self._read(path, "result", dict(arguments or {}), level, timeout)
+
     async def command(
         self, command: Any, *, key: str | None = None, timeout: float | None = None
     ) -> Any:
@@ -84,10 +112,7 @@ class AsyncClient:
         self, query: Any, level: ReadLevel = "linearizable", *, timeout: float | None = None
     ) -> Read[Any]:
         """Like `query`, with the slot of the state that has answered."""
-        path = with_parameters("/v1/query", {"read": level})
-        request = Request("POST", path, "answer", PLAIN_JSON.encode(query).encode(), is_query=True)
-        body = await self._call(request, timeout)
-        return Read(body["answer"], body["slot"], body.get("behind_ms"))
+        return await self._read("/v1/query", "answer", query, level, timeout)
 
     async def watch(
         self, topic: str | None = None, *, prefix: str | None = None, after: int | None = None
@@ -136,6 +161,14 @@ class AsyncClient:
         path = with_parameters("/v1/events", {"topic": topic, "prefix": prefix, "after": after})
         return Stream(self._nodes, path, event_of)
 
+    async def _read(
+        self, path: str, field: str, query: Any, level: ReadLevel, timeout: float | None
+    ) -> Read[Any]:
+        path = with_parameters(path, {"read": level})
+        request = Request("POST", path, field, PLAIN_JSON.encode(query).encode(), is_query=True)
+        body = await self._call(request, timeout)
+        return Read(body[field], body["slot"], body.get("behind_ms"))
+
     async def _change(
         self, method: str, path: str, field: str, body: Any, key: str | None, timeout: float | None
     ) -> Any:
@@ -151,7 +184,7 @@ class AsyncClient:
         try:
             return (await call.run(timeout))[field]
         except OutcomeUnknown:
-            if not (call.is_key_reused and plain):
+            if not (call.is_key_reused and plain) or request.names_method():
                 raise
         # The key may be from a client of release 0.5.0, which has sent the plain form.
         request = replace(request, body=plain)

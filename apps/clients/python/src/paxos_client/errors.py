@@ -1,5 +1,7 @@
 """The errors of a call. A command fails with `NoEffect` or with `OutcomeUnknown`."""
 
+from typing import Any
+
 
 class PaxosError(Exception):
     """Any error of a call or a lock."""
@@ -12,12 +14,16 @@ class NoEffect(PaxosError):
 class Rejected(NoEffect):
     """The service or the node has refused the call. A repeat gets the same answer."""
 
-    def __init__(self, message: str, status: int, code: str | None = None) -> None:
-        super().__init__(message, status, code)
+    def __init__(
+        self, message: str, status: int, code: str | None = None, detail: Any = None
+    ) -> None:
+        super().__init__(message, status, code, detail)
         self.status = status
         """The HTTP status."""
         self.code = code
         """Distinguishes errors with one status, such as `dropped`."""
+        self.detail = detail
+        """With the code `refused`: the JSON of the error that the method has returned."""
 
     def __str__(self) -> str:
         return str(self.args[0])
@@ -25,6 +31,11 @@ class Rejected(NoEffect):
 
 class Unavailable(NoEffect):
     """No node could serve the call in time. A new call is safe."""
+
+    def __init__(self, message: str, code: str | None = None) -> None:
+        super().__init__(message)
+        self.code = code
+        """It is `too_new` if the version that the cluster runs does not have the call yet."""
 
 
 class Suspected(NoEffect):

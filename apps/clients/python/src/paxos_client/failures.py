@@ -24,6 +24,8 @@ class Kind(Enum):
     """The node has not received the request, or has declined it for now."""
     DENIED = auto()
     """The node has refused the certificate of the client, and has not read the request."""
+    UNRECOGNIZED = auto()
+    """The node does not know the method or an argument. A node with a newer program may."""
     UNKNOWN = auto()
     """The node, or a proxy, cannot say whether the command has run."""
     SILENT = auto()
@@ -42,9 +44,15 @@ class Failure:
     code: str | None = None
     retry_after: float = 0.0
     """The seconds for which the node wants no further attempt."""
+    detail: Any = None
+    """The error that a method of the service has returned."""
+
+    def is_unreachable(self) -> bool:
+        """Whether the attempt has ended before the node could get the request."""
+        return self.kind is Kind.DENIED or (self.kind is Kind.UNSENT and not self.status)
 
 
-def outcome_of(response: Response, field: str) -> Any:
+def outcome_of(response: Response, field: str, names_method: bool = False) -> Any:
     """The JSON of a successful answer, which has this field, or a `Failure`."""
     status = response.status
     try:
@@ -63,11 +71,20 @@ def outcome_of(response: Response, field: str) -> Any:
         kind = {502: Kind.DIED, 504: Kind.SILENT}.get(status, kind)
         text = f"status {status} without an answer of a node"
         return Failure(kind, text, status, "outcome_unknown", retry_after)
-    if body.get("code") == "key_reused" or (status == 400 and KEY_REUSED in text):
+    code = body.get("code")
+    # The service chooses the status and the text of its errors, so neither has its usual meaning.
+    if code == "refused":
+        return Failure(Kind.FINAL, text, status, code, detail=body.get("detail"))
+    # Up to release 0.5.0, a node has no paths for methods, and gives no code.
+    if names_method and status == 404 and code is None:
+        code = "unknown_method"
+    if names_method and code in ("unknown_method", "unknown_argument"):
+        return Failure(Kind.UNRECOGNIZED, text, status, code, retry_after=math.inf)
+    if code == "key_reused" or (status == 400 and KEY_REUSED in text):
         text = "an earlier request with this key had other content, so look up its result"
         return Failure(Kind.FINAL, text, 422, "key_reused")
     kinds = {408: Kind.UNSENT, 429: Kind.UNSENT, 503: Kind.UNSENT, 504: Kind.UNKNOWN}
-    return Failure(kinds.get(status, Kind.FINAL), text, status, body.get("code"), retry_after)
+    return Failure(kinds.get(status, Kind.FINAL), text, status, code, retry_after)
 
 
 def failure_of(error: Exception, is_sent: bool) -> Failure:

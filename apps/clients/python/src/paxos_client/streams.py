@@ -59,7 +59,7 @@ class Stream(Generic[T]):
             denials = denials + 1 if failure.kind is Kind.DENIED else 0
             is_lasting = failure.kind is Kind.FINAL and failure.status in LASTING_STATUSES
             if is_lasting or denials == len(addresses):
-                raise Rejected(failure.text, failure.status, failure.code)
+                raise Rejected(failure.text, failure.status, failure.code, failure.detail)
             self.failures += 1
             level = logging.WARNING if self.failures == 2 * len(addresses) else logging.DEBUG
             log.log(level, "a watch leaves the node %s: %r", address.url, failure.text)
