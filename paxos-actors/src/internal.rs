@@ -18,7 +18,7 @@ pub use crate::config::settings_layer::SettingsLayer;
 pub use crate::database::error::{StoreDiskError, is_of_disk};
 pub use crate::database::handle::{Database, take_failed_hook};
 pub use crate::database::progress::report_progress;
-pub use crate::database::reader::limit_of_rule;
+pub use crate::database::reader::{limit_between_commands, limit_of_rule};
 pub use crate::database::scratch::ScratchSpace;
 pub use crate::database::state_machine::PlainFileCounts;
 #[cfg(feature = "http")]
@@ -30,11 +30,11 @@ pub use crate::http::json::WithSource;
 #[cfg(feature = "http")]
 pub use crate::http::login::USER_NAME_MAX;
 #[cfg(feature = "http")]
-pub use crate::http::text_keys::to_json;
+pub use crate::http::method_call::{MethodCall, result_json};
 #[cfg(feature = "http")]
 pub use crate::http::token::tokens_in;
 #[cfg(feature = "http")]
-pub use crate::http::versioned::Versioned;
+pub use crate::http::versioned::{Versioned, with_field};
 pub use crate::log::chosen_reader::ChosenReader;
 pub use crate::log::directory::Directory;
 pub use crate::log::disk::{Disk, DiskError, DiskOperation, Preparation};
@@ -53,6 +53,7 @@ pub use crate::log::snapshots::{ChunkResult, SnapshotError, SnapshotReport, Snap
 pub use crate::log::staging::{Staging, private_folder};
 pub use crate::log::stored_gate::StoredGate;
 pub use crate::log::writer::{DiskSpace, Log, LogOptions, open_log};
+pub use crate::methods::names::MethodNames;
 pub use crate::node::admin::backup::{MANIFEST, NewBackup, STATE, check_is_empty, claim_folder};
 pub use crate::node::admin::download::SnapshotDownload;
 pub use crate::node::admin::error::AdminAdvice;
@@ -61,7 +62,9 @@ pub use crate::node::admin::members::{admin_of_client, load_authority};
 pub use crate::node::admin::snapshot::{CopyListener, failure_of, save_snapshot};
 pub use crate::node::admin::spool::Spool;
 pub use crate::node::bootstrap::restore::init_from_file;
-pub use crate::node::builder::{accepting_replays, in_own_process, node_of_host, spawn_in};
+pub use crate::node::builder::{
+    accepting_replays, in_own_process, node_of_host, spawn_in, with_program_version,
+};
 pub use crate::node::formation::command::{FoundedCluster, FoundingCommand};
 pub use crate::node::plan::OwnProcess;
 pub use crate::node::replay::{LogReplay, LogReplayError};

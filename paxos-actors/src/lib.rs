@@ -4,7 +4,7 @@
 //!
 //! | to | use |
 //! |---|---|
-//! | write a service | [`StateMachine`], [`Context`] and [`service`] |
+//! | write a service | [`actor`], [`data`], [`Context`] and [`service`], or the trait [`StateMachine`] |
 //! | make a whole program of it | `paxos_app::main` |
 //! | test it | the crate `paxos-testkit` |
 //! | call a cluster | [`ClientOf`] and [`client`] |
@@ -98,6 +98,7 @@ pub mod http;
 pub mod internal;
 mod legacy;
 mod log;
+mod methods;
 mod monitor;
 pub mod node;
 mod runtime;
@@ -105,17 +106,22 @@ mod shortage;
 
 pub use crate::database::on_disk::OnDisk;
 pub use crate::database::refusal::ServiceRefusal;
+pub use crate::database::rollback::Rollback;
 pub use crate::database::state_machine::DiskStateMachine;
 pub use crate::node::builder::NodeBuilder;
 pub use crate::node::config::NodeConfig;
 pub use crate::node::formation::config::PeerConfig;
 pub use crate::node::handle::NodeHandle;
 pub use crate::node::node_of::NodeOf;
+pub use crate::node::proxy::ActorProxy;
 pub use crate::node::started::Node;
 #[doc(no_inline)]
 pub use paxos_core::{
-    Access, AccessContext, Context, Encoding, NodeId, StateMachine, Time, forward_state_machine,
+    Access, AccessContext, ActorMessage, Context, Encoding, NodeId, StateMachine, Time, Topic,
+    forward_state_machine,
 };
+#[doc(inline)]
+pub use paxos_macros::{actor_of_actors as actor, data_of_actors as data};
 #[doc(no_inline)]
 pub use paxos_net::{Client, ClientOf};
 
@@ -166,6 +172,18 @@ pub mod driver {
     pub mod gateway {
         pub use crate::config::gateway_options::GatewayOptions;
     }
+}
+
+/// What the code of `#[actor]` and `#[data]` uses. It can change in any release.
+#[doc(hidden)]
+pub mod macro_support {
+    pub use actix;
+    pub use paxos_core::macro_support::*;
+    pub use paxos_net::ClientError;
+
+    pub use crate::database::QueryContext;
+    pub use crate::database::rollback::StoreResult;
+    pub use crate::{OnDisk, ServiceRefusal};
 }
 
 // Programs that follow the manual import these from the root.

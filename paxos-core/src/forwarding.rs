@@ -251,6 +251,18 @@ macro_rules! forward_state_machine_items {
             }
         }
 
+        // The table describes these four types.
+        $crate::forward_unless_own! { Command $own $crate::forward_unless_own! { Reply $own
+            $crate::forward_unless_own! { Query $own $crate::forward_unless_own! { Answer $own
+                const ACTOR: ::core::option::Option<&'static $crate::macro_support::ActorTable> =
+                    <$inner as $crate::StateMachine>::ACTOR;
+            } }
+        } }
+
+        fn read_gauges(&self) -> ::std::vec::Vec<f64> {
+            $crate::StateMachine::read_gauges(&self.$field)
+        }
+
         fn take_refusal(&self) -> ::core::option::Option<::std::string::String> {
             $crate::StateMachine::take_refusal(&self.$field)
         }

@@ -26,6 +26,8 @@ pub use crate::drops::gate::{DropGate, GateDecision, GateOptions};
 pub use crate::drops::output::{DropOutput, DropStatus, HookWait, SlotWait};
 pub use crate::drops::stored::{DropLedger, FoundNote, SlotAttempt, SlotNote};
 pub use crate::drops::verdicts::LoggedVerdicts;
+pub use crate::encoding::enum_variant::EnumVariant;
+pub use crate::encoding::json::to_json;
 pub use crate::encoding::marks;
 pub use crate::encoding::marks::{failure_in, printable};
 pub use crate::encoding::survey::ContentHash;
@@ -66,6 +68,10 @@ pub use crate::roles::election::peers::{MAX_LAG, PeerTable};
 pub use crate::roles::election::successor::successors;
 pub use crate::roles::learner::LearnerOptions;
 pub use crate::roles::snapshot_sync::{SnapshotSync, SnapshotSyncOptions};
+pub use crate::service::actor_message::{ActorRequest, ActorResponse};
+pub use crate::service::actor_table::{
+    ActorGauge, ActorMethod, ActorTable, EventJson, MethodArgument, MethodKind, json_of_event,
+};
 pub use crate::service::batch::{BATCH_MAX, Commands, Entry, Operation, Undecodable};
 pub use crate::service::command_basis::CommandBasis;
 pub use crate::service::context::SavedContext;
@@ -89,7 +95,10 @@ pub use crate::service::replica::value_hash::hashed_form;
 pub use crate::service::replica::{Applied, Outcome, Replica};
 pub use crate::service::snapshot_schedule::SnapshotSchedule;
 pub use crate::service::state_stream::read_state;
-pub use crate::service::values::{decode_request, decode_result, encode_answer, encode_request};
+pub use crate::service::values::{
+    check_query_version, decode_request, decode_result, encode_answer, encode_request,
+    fingerprint_of,
+};
 pub use crate::upkeep::announcer::Announcer;
 pub use crate::upkeep::comparison::ComparisonStatus;
 pub use crate::upkeep::condition::BLOCKED_AFTER;

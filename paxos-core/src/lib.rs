@@ -6,10 +6,10 @@
 //!
 //! | to | use |
 //! |---|---|
-//! | write a service | [`StateMachine`] and [`Context`] |
+//! | write a service | [`actor`], [`data`] and [`Context`], or the trait [`StateMachine`] |
 //! | choose how its types are stored | [`Encoding`] |
 //! | control access | [`Access`] and [`AccessContext`] |
-//! | receive its events | [`Event`], [`TopicFilter`] and [`Position`] |
+//! | receive its events | [`Topic`], [`Event`], [`TopicFilter`] and [`Position`] |
 //! | wrap another service | [`forward_state_machine!`] |
 //! | detect failures in your own way | [`Detector`] and [`ElectionOptions`] |
 //! | wrap or drive a role | [`Role`], [`Input`] and [`Effect`] |
@@ -103,11 +103,16 @@ mod forwarding;
 #[doc(hidden)]
 pub mod internal;
 mod legacy;
+#[doc(hidden)]
+pub mod macro_support;
 mod protocol;
 mod roles;
 #[doc(hidden)]
 pub mod service;
 mod upkeep;
+
+#[doc(inline)]
+pub use paxos_macros::{actor_of_core as actor, data_of_core as data};
 
 pub use crate::base::ids::{Ballot, IdempotencyKey, NodeId, SessionId, Slot, Time};
 pub use crate::base::random::Random;
@@ -133,10 +138,12 @@ pub use crate::roles::election::options::{ElectionOptions, ElectionPolicy};
 pub use crate::roles::learner::Learner;
 pub use crate::roles::proposer::{Proposer, ProposerOptions};
 pub use crate::service::access::{Access, AccessContext};
+pub use crate::service::actor_message::ActorMessage;
 pub use crate::service::context::{Context, NoSeed};
 pub use crate::service::events::{Event, Position, TopicFilter};
 pub use crate::service::rejection::Rejection;
 pub use crate::service::state_machine::{RestoreError, StateMachine};
+pub use crate::service::topic::Topic;
 
 /// What [`StateMachine::migrate`] needs to convert data of format 2.
 pub mod migrated {

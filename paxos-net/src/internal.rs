@@ -13,8 +13,9 @@ pub use crate::client::discovery::{
 };
 pub use crate::client::error::is_timeout;
 pub use crate::client::local::LocalNode;
+pub use crate::client::messages::output_of;
 pub use crate::client::pace::measured_timeout;
-pub use crate::client::typed::execute_keyed;
+pub use crate::client::typed::{execute_keyed, undecodable};
 pub use crate::endpoint::Endpoint;
 pub use crate::endpoint::bind::{BindError, EndpointConfig, TransportOptions};
 pub use crate::endpoint::dial::link::{Link, Links};

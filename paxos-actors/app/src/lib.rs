@@ -2,29 +2,34 @@
 //! local cluster for development; [`Program`] adds options and subcommands.
 //!
 //! ```no_run
-//! # use paxos_app::{Context, StateMachine};
-//! # #[derive(Default, serde::Serialize, serde::Deserialize)]
-//! # struct MyService;
-//! # impl StateMachine for MyService {
-//! #     const NAME: &'static str = "my-service";
-//! #     const ENCODING: paxos_actors::Encoding = paxos_actors::Encoding::SelfDescribing;
-//! #     type Command = ();
-//! #     type Reply = ();
-//! #     type Query = ();
-//! #     type Answer = ();
-//! #     fn apply(&mut self, _: &mut Context<'_>, (): ()) {}
-//! #     fn query(&self, (): ()) {}
-//! # }
+//! use paxos_app::{actor, data};
+//!
+//! #[data]
+//! #[derive(Default)]
+//! struct Visits(u64);
+//!
+//! #[actor(name = "visits")]
+//! impl Visits {
+//!     /// Counts a visit, and returns its number.
+//!     #[command]
+//!     fn visit(&mut self) -> u64 {
+//!         self.0 += 1;
+//!         self.0
+//!     }
+//! }
+//!
 //! fn main() -> std::process::ExitCode {
-//!     paxos_app::main::<MyService>()
+//!     paxos_app::main::<Visits>()
 //! }
 //! ```
 //!
-//! `MyService` is your [`StateMachine`]. `cargo run -- dev` then starts three nodes, and
+//! `cargo run -- dev` then starts three nodes, and
 //! `cargo run -- --help` lists the other commands.
 //!
 //! | to | use |
 //! |---|---|
+//! | write a service | [`actor`], [`data`], [`Context`] and [`Topic`] |
+//! | call it from Rust | [`ClientOf`] and [`client`] |
 //! | get the whole program | [`main`] |
 //! | add routes, tasks or subcommands | [`program()`] and [`Program`] |
 //! | call the cluster from a subcommand | [`options`] and [`block_on`] |
@@ -47,8 +52,19 @@ mod local_cluster;
 mod program;
 mod subcommands;
 
+#[doc(hidden)]
+pub use paxos_actors::macro_support;
 #[doc(no_inline)]
-pub use paxos_actors::{Context, Encoding, StateMachine};
+pub use paxos_actors::{
+    AccessContext, ActorProxy, ClientOf, Context, Encoding, Node, NodeOf, OnDisk, PeerConfig,
+    Rollback, ServiceRefusal, StateMachine, Time, Topic, client, http, service,
+};
+#[doc = include_str!("actor.md")]
+#[doc(inline)]
+pub use paxos_macros::actor_of_app as actor;
+#[doc = include_str!("data.md")]
+#[doc(inline)]
+pub use paxos_macros::data_of_app as data;
 
 pub use crate::cli::app::block_on;
 pub use crate::program::{Program, main, program};

@@ -12,9 +12,11 @@ use clap::{ArgMatches, Args, Command, FromArgMatches, Subcommand};
 use paxos_actors::http::{
     HttpCallerOf, HttpError, HttpLogin, LoginResult, Method, RouteInput, RouteOutput, Routes,
 };
+use paxos_actors::internal::with_program_version;
 use paxos_actors::node::bootstrap::Preset;
 use paxos_actors::{ClientOf, DiskStateMachine, NodeBuilder, NodeHandle, NodeOf, OnDisk};
 use paxos_core::StateMachine;
+use paxos_core::internal::MethodKind;
 
 use crate::cli::exit::Exit;
 use crate::cli::options::declare_service;
@@ -22,6 +24,7 @@ use crate::cli::output::Output;
 use crate::cli::{app, logging};
 use crate::subcommands::backup::StateConversion;
 use crate::subcommands::commands::{BuiltIn, print_completions};
+use crate::subcommands::methods::with_methods;
 use crate::subcommands::node_setup::NodeSetup;
 use crate::subcommands::serve::ServeCommand;
 use crate::subcommands::versions::long_version;
@@ -79,14 +82,16 @@ impl<S: StateMachine> Default for Program<S> {
 }
 
 impl<S: StateMachine> Program<S> {
-    /// A program with the name of its file, and the version of its service.
+    /// A program with the name of its file. Its version is that of the package of its actor, or
+    /// else that of its service.
     pub fn new() -> Self {
         let file = PathBuf::from(env::args_os().next().unwrap_or_default());
         let name = file.file_name().and_then(|name| name.to_str()).unwrap_or(S::NAME);
+        let of_package = S::ACTOR.and_then(|actor| actor.program_version);
         Program {
             // clap needs static texts.
             name: name.to_owned().leak(),
-            version: S::VERSION.to_string().leak(),
+            version: of_package.unwrap_or_else(|| S::VERSION.to_string().leak()),
             preset: Preset::default(),
             nodes: NodeSetup::new(),
             serve: None,
@@ -96,9 +101,9 @@ impl<S: StateMachine> Program<S> {
         }
     }
 
-    /// Sets the name and the version in help texts and errors.
+    /// Sets the name and the version in help texts and errors. `status` shows that version too.
     pub fn named(self, name: &'static str, version: &'static str) -> Self {
-        Program { name, version, ..self }
+        Program { name, version, ..self }.node(move |node| with_program_version(node, version))
     }
 
     /// Sets the defaults of the clusters that `init`, `restore` and `dev` create.
@@ -282,8 +287,9 @@ impl<D: DiskStateMachine> Program<OnDisk<D>> {
     /// Lets `restore` also take the backups of the service `Old`, whose state is in memory.
     /// `convert` writes that state into a new store, with the method `fill` of a ready store.
     ///
-    /// Sessions and idempotency keys stay, so both services need the same type of replies.
-    pub fn convert_from<Old: StateMachine<Reply = D::Reply>>(
+    /// Sessions and idempotency keys stay, with their replies. So `restore` fails unless the new
+    /// actor has all names of the old one, or both services have the same type of replies.
+    pub fn convert_from<Old: StateMachine>(
         self,
         convert: impl Fn(Old, &mut D) -> io::Result<()> + 'static,
     ) -> Self {
@@ -303,7 +309,17 @@ fn with_built_in<S: StateMachine>(mut line: Command) -> Command {
         if is_built_in::<S>(name) && line.find_subcommand(name).is_none() {
             let last = line.get_subcommands().map(Command::get_display_order).max();
             let place = last.map_or(0, |last| last + 1);
-            line = line.subcommand(command.clone().display_order(place));
+            let command = command.clone().display_order(place);
+            let command = match (S::ACTOR, name) {
+                (Some(actor), "command") => {
+                    with_methods(command, line.get_name(), actor, MethodKind::Command)
+                }
+                (Some(actor), "query") => {
+                    with_methods(command, line.get_name(), actor, MethodKind::Query)
+                }
+                _ => command,
+            };
+            line = line.subcommand(command);
         }
     }
     let examples = line.get_after_help().map(ToString::to_string).unwrap_or_default();

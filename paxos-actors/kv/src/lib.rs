@@ -53,9 +53,9 @@ mod transaction;
 mod tree;
 
 #[doc(no_inline)]
-pub use paxos_actors::ServiceRefusal;
-#[doc(no_inline)]
 pub use paxos_actors::database::{QueryContext, QueryLimits};
+#[doc(no_inline)]
+pub use paxos_actors::{OnDisk, Rollback, ServiceRefusal};
 
 pub use self::export::KvView;
 #[doc(hidden)]

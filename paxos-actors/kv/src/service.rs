@@ -1,6 +1,7 @@
 //! The trait of a service on ordered keys.
 
 use paxos_actors::database::QueryContext;
+use paxos_actors::macro_support::ActorTable;
 use paxos_actors::service::SessionId;
 use paxos_actors::{Access, AccessContext, Context, Encoding, ServiceRefusal, Time};
 use serde::Serialize;
@@ -20,7 +21,7 @@ use crate::transaction::KvTransaction;
     message = "`KvStore` needs a `KvService`, and `{Self}` is none",
     note = "if it implements `SqlService`, write `OnDisk<SqlStore<{Self}>>`",
     note = "if it implements `StateMachine`, write `{Self}` alone",
-    note = "otherwise implement `KvService`"
+    note = "otherwise write `#[actor(store = KvStore)]` on its `impl`, or implement `KvService`"
 )]
 pub trait KvService: 'static {
     /// The name of the service.
@@ -157,5 +158,16 @@ pub trait KvService: 'static {
     ) -> Result<(), ServiceRefusal> {
         let _ = (transaction, first_number);
         Ok(())
+    }
+
+    /// The methods of an actor.
+    #[doc(hidden)]
+    const ACTOR: Option<&'static ActorTable> = None;
+
+    /// The values of the gauges of an actor.
+    #[doc(hidden)]
+    fn read_gauges(reader: &KvReader) -> Result<Vec<f64>, ServiceRefusal> {
+        let _ = reader;
+        Ok(Vec::new())
     }
 }

@@ -9,7 +9,8 @@ use std::time::{Duration, Instant};
 use fjall::Slice;
 use parking_lot::Mutex;
 use paxos_actors::database::{DatabaseReader, QueryContext, QueryLimits, SyncCallback};
-use paxos_actors::internal::{ContentHash, ScratchSpace, limit_of_rule};
+use paxos_actors::internal::{ContentHash, ScratchSpace, limit_between_commands, limit_of_rule};
+use paxos_actors::macro_support::ActorTable;
 use paxos_actors::service::{SessionId, Slot};
 use paxos_actors::{
     Access, AccessContext, Context, DiskStateMachine, Encoding, ServiceRefusal, Time,
@@ -233,6 +234,7 @@ impl<S: KvService> DiskStateMachine for KvStore<S> {
     const NAME: &'static str = S::NAME;
     const VERSION: u32 = S::VERSION;
     const ENCODING: Encoding = S::ENCODING;
+    const ACTOR: Option<&'static ActorTable> = S::ACTOR;
     /// For an export and a compaction.
     const SPARE_COPIES: u64 = 2;
     const DIGESTS_ALL_WRITES: bool = true;
@@ -255,7 +257,10 @@ impl<S: KvService> DiskStateMachine for KvStore<S> {
     }
 
     fn apply(&mut self, context: &mut Context<'_>, command: S::Command) -> io::Result<S::Reply> {
-        Ok(self.run(context, |transaction, context| S::apply(transaction, context, command))??)
+        let reply = self.run(context, |transaction, context| {
+            ServiceRefusal::unless_error_reply(S::ACTOR, S::apply(transaction, context, command)?)
+        })?;
+        Ok(reply.or_else(ServiceRefusal::into_error_reply)?)
     }
 
     fn query(&self, query: S::Query) -> io::Result<S::Answer> {
@@ -284,6 +289,11 @@ impl<S: KvService> DiskStateMachine for KvStore<S> {
     ) -> io::Result<bool> {
         let reader = KvReader::new(self.state(), limit_of_rule(self.queries, access));
         Ok(ServiceRefusal::logged("allows", reader.outcome(S::allows(&reader, caller, access))?))
+    }
+
+    fn read_gauges(&self) -> io::Result<Vec<f64>> {
+        let reader = KvReader::new(self.state(), Some(limit_between_commands(self.queries)));
+        Ok(ServiceRefusal::logged("a gauge", reader.outcome(S::read_gauges(&reader))?))
     }
 
     fn reader(&self) -> Option<DatabaseReader<S::Query, S::Answer>> {

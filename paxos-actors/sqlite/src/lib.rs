@@ -75,9 +75,9 @@ mod values;
 mod writer;
 
 #[doc(no_inline)]
-pub use paxos_actors::ServiceRefusal;
-#[doc(no_inline)]
 pub use paxos_actors::database::{QueryContext, QueryLimits};
+#[doc(no_inline)]
+pub use paxos_actors::{OnDisk, Rollback, ServiceRefusal};
 #[doc(no_inline)]
 pub use rusqlite::{self, Row, ToSql, named_params, params};
 

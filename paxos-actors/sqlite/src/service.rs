@@ -3,6 +3,7 @@
 use std::any::TypeId;
 
 use paxos_actors::database::QueryContext;
+use paxos_actors::macro_support::ActorTable;
 use paxos_actors::service::SessionId;
 use paxos_actors::{Access, AccessContext, Context, Encoding, ServiceRefusal, Time};
 use serde::Serialize;
@@ -24,7 +25,7 @@ use crate::sql::{SqlReader, SqlTransaction};
     message = "`SqlStore` needs a `SqlService`, and `{Self}` is none",
     note = "if it implements `KvService`, write `OnDisk<KvStore<{Self}>>`",
     note = "if it implements `StateMachine`, write `{Self}` alone",
-    note = "otherwise implement `SqlService`"
+    note = "otherwise write `#[actor(store = SqlStore)]` on its `impl`, or implement `SqlService`"
 )]
 pub trait SqlService: 'static {
     /// The name of the service.
@@ -182,5 +183,16 @@ pub trait SqlService: 'static {
     ) -> Result<(), ServiceRefusal> {
         let _ = (transaction, first_number);
         Ok(())
+    }
+
+    /// The methods of an actor.
+    #[doc(hidden)]
+    const ACTOR: Option<&'static ActorTable> = None;
+
+    /// The values of the gauges of an actor.
+    #[doc(hidden)]
+    fn read_gauges(reader: &SqlReader<'_>) -> Result<Vec<f64>, ServiceRefusal> {
+        let _ = reader;
+        Ok(Vec::new())
     }
 }

@@ -8,7 +8,10 @@ use std::path::Path;
 use std::sync::Arc;
 
 use paxos_actors::database::{DatabaseReader, QueryContext, QueryLimits, SyncCallback};
-use paxos_actors::internal::{PlainFileCounts, ScratchSpace, limit_of_rule};
+use paxos_actors::internal::{
+    PlainFileCounts, ScratchSpace, limit_between_commands, limit_of_rule,
+};
+use paxos_actors::macro_support::ActorTable;
 use paxos_actors::service::{SessionId, Slot};
 use paxos_actors::{
     Access, AccessContext, Context, DiskStateMachine, Encoding, ServiceRefusal, Time,
@@ -189,6 +192,7 @@ impl<S: SqlService> DiskStateMachine for SqlStore<S> {
     const NAME: &'static str = S::NAME;
     const VERSION: u32 = S::VERSION;
     const ENCODING: Encoding = S::ENCODING;
+    const ACTOR: Option<&'static ActorTable> = S::ACTOR;
     /// For an export, and the write-ahead log meanwhile.
     const SPARE_COPIES: u64 = 2;
     const HAS_PLAIN_FILES: bool = true;
@@ -212,9 +216,10 @@ impl<S: SqlService> DiskStateMachine for SqlStore<S> {
 
     fn apply(&mut self, context: &mut Context<'_>, command: S::Command) -> io::Result<S::Reply> {
         let apply = move |transaction: &SqlTransaction<'_>, context: &mut Context<'_>| {
-            S::apply(transaction, context, command.clone())
+            let reply = S::apply(transaction, context, command.clone())?;
+            ServiceRefusal::unless_error_reply(S::ACTOR, reply)
         };
-        Ok(self.run(context, apply)??)
+        Ok(self.run(context, apply)?.or_else(ServiceRefusal::into_error_reply)?)
     }
 
     fn query(&self, query: S::Query) -> io::Result<S::Answer> {
@@ -258,6 +263,16 @@ impl<S: SqlService> DiskStateMachine for SqlStore<S> {
             allows
         })?;
         Ok(ServiceRefusal::logged("allows", allows))
+    }
+
+    fn read_gauges(&self) -> io::Result<Vec<f64>> {
+        // Before the first migration, there are no tables.
+        if self.version() == 0 {
+            return Ok(Vec::new());
+        }
+        let guard = || self.readers.guard(&limit_between_commands(self.queries));
+        let values = self.writer.borrow_mut().read_for_hook(guard, S::read_gauges)?;
+        Ok(ServiceRefusal::logged("a gauge", values))
     }
 
     fn reader(&self) -> Option<DatabaseReader<S::Query, S::Answer>> {

@@ -13,6 +13,7 @@ pub(crate) mod on_disk;
 pub(crate) mod progress;
 pub(crate) mod reader;
 pub(crate) mod refusal;
+pub(crate) mod rollback;
 pub(crate) mod scratch;
 pub(crate) mod state_machine;
 

@@ -7,7 +7,9 @@ use std::io;
 use std::marker::PhantomData;
 
 use bytes::Bytes;
-use paxos_core::internal::{decode_request, encode_answer, marks};
+use paxos_core::internal::{
+    ActorTable, MethodKind, check_query_version, decode_request, encode_answer, marks,
+};
 use paxos_core::{
     Access, AccessContext, Context, Encoding, RestoreError, SessionId, StateMachine, Time,
 };
@@ -15,9 +17,11 @@ use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::handle::{AnyReader, Database, Opened, Opener, TypedCalls};
-use super::reader::DatabaseReader;
+use super::reader::{DatabaseReader, DeniedQuery};
+use super::refusal::ServiceRefusal;
 use super::scratch::ScratchSpace;
 use super::state_machine::DiskStateMachine;
+use crate::methods::meter::{CallOutcome, MeteredCall};
 
 /// A [`DiskStateMachine`] as a [`StateMachine`], for nodes, clients, programs and the test kit:
 /// `Node::<OnDisk<Store>>`, `ClientOf::<OnDisk<Store>>`.
@@ -54,11 +58,25 @@ impl<D: DiskStateMachine> OnDisk<D> {
         let reader = database.typed::<D>().ok()?.reader()?;
         let has_rule = reader.has_rule;
         let mut encoded = DatabaseReader::new(reader.limits, move |context, bytes: Bytes| {
-            let answer = match decode_request::<Self, D::Query>(&bytes) {
-                Ok(query) => reader.answer(context, query)?,
+            let query = decode_request::<Self, D::Query>(&bytes).and_then(|query| {
+                check_query_version::<Self>(&query, context.version).map(|()| query)
+            });
+            let query = match query {
+                Ok(query) => query,
                 Err(rejection) => return Ok(Err(rejection)),
             };
-            Ok(Ok(encode_answer::<Self>(&answer, &bytes).into()))
+            let call = MeteredCall::begin(MethodKind::Query, &query);
+            let answer = reader.answer(context, query);
+            match &answer {
+                Ok(answer) => call.end(CallOutcome::of::<Self, _>(Some(answer))),
+                Err(error) if DeniedQuery::is_in(error) => call.end(CallOutcome::Denied),
+                Err(error) if ServiceRefusal::within(error).is_some() => {
+                    call.end(CallOutcome::Refused);
+                }
+                // The client repeats the query, or the node stops.
+                Err(_) => {}
+            }
+            Ok(Ok(encode_answer::<Self>(&answer?, &bytes).into()))
         });
         encoded.has_rule = has_rule;
         Some(encoded)
@@ -86,6 +104,7 @@ impl<D: DiskStateMachine> StateMachine for OnDisk<D> {
     const NAME: &'static str = D::NAME;
     const VERSION: u32 = D::VERSION;
     const ENCODING: Encoding = D::ENCODING;
+    const ACTOR: Option<&'static ActorTable> = D::ACTOR;
     const HAS_PLAIN_FILES: bool = D::HAS_PLAIN_FILES;
     const DIGESTS_ALL_WRITES: bool = D::DIGESTS_ALL_WRITES;
     const DIGEST_VERSION: u32 = D::DIGEST_VERSION;
@@ -137,6 +156,13 @@ impl<D: DiskStateMachine> StateMachine for OnDisk<D> {
 
     fn allows(&self, caller: AccessContext<'_>, access: Access<'_, D::Command, D::Query>) -> bool {
         self.read(|database| database.allows(caller, access)).unwrap_or(false)
+    }
+
+    fn read_gauges(&self) -> Vec<f64> {
+        if Self::ACTOR.is_none_or(|actor| actor.gauges.is_empty()) {
+            return Vec::new();
+        }
+        self.read(D::read_gauges).unwrap_or_default()
     }
 
     fn take_refusal(&self) -> Option<String> {

@@ -59,8 +59,13 @@ pub struct QueryContext {
 pub fn limit_of_rule<C, Q>(limits: QueryLimits, access: Access<'_, C, Q>) -> Option<QueryContext> {
     match access {
         Access::Command(_) => None,
-        _ => Some(QueryContext::new(Time(0), limits.time.min(RULE_TIME))),
+        _ => Some(limit_between_commands(limits)),
     }
+}
+
+/// The limit for a read on the thread of the commands, such as that of a gauge.
+pub fn limit_between_commands(limits: QueryLimits) -> QueryContext {
+    QueryContext::new(Time(0), limits.time.min(RULE_TIME))
 }
 
 impl Default for QueryLimits {

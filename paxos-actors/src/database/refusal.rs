@@ -4,7 +4,10 @@ use std::cell::RefCell;
 use std::error::Error;
 use std::{fmt, io};
 
-use paxos_core::internal::marks;
+use paxos_core::Encoding;
+use paxos_core::internal::{ActorTable, marks};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 
 /// Why a service refuses a command or a query. The client gets the text as
 /// [`ClientError::RefusedByService`](paxos_net::ClientError::RefusedByService), over HTTP with
@@ -12,7 +15,11 @@ use paxos_core::internal::marks;
 ///
 /// Every node must refuse the same commands with the same text.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ServiceRefusal(String);
+pub struct ServiceRefusal {
+    reason: String,
+    /// The encoded reply of an actor, if this refusal only makes its store roll back.
+    reply: Option<Box<[u8]>>,
+}
 
 /// A refusal within an [`io::Error`]. One type cannot be an [`Error`] and also convert from all.
 #[derive(Debug, thiserror::Error)]
@@ -29,7 +36,33 @@ thread_local! {
 impl ServiceRefusal {
     /// A refusal with this text, shortened to 1,000 characters.
     pub fn new(reason: impl fmt::Display) -> Self {
-        ServiceRefusal(marks::printable(reason))
+        ServiceRefusal { reason: marks::printable(reason), reply: None }
+    }
+
+    /// A store rolls back after a refusal. So a reply of an actor that is an `Err` passes through
+    /// the store as a refusal, until [`Self::into_error_reply`] gives it back.
+    ///
+    /// # Errors
+    /// For such a reply.
+    #[doc(hidden)]
+    pub fn unless_error_reply<R: Serialize + 'static>(
+        actor: Option<&ActorTable>,
+        reply: R,
+    ) -> Result<R, Self> {
+        let Some(error) = actor.and_then(|actor| (actor.error_in)(&reply)) else {
+            return Ok(reply);
+        };
+        let reply = Encoding::SelfDescribing.encode(&reply).ok().map(Vec::into_boxed_slice);
+        Err(ServiceRefusal { reply, ..Self::new(error.text) })
+    }
+
+    /// The reply that [`Self::unless_error_reply`] has made this refusal of.
+    ///
+    /// # Errors
+    /// Any other refusal.
+    #[doc(hidden)]
+    pub fn into_error_reply<R: DeserializeOwned>(self) -> Result<R, Self> {
+        self.reply.as_ref().and_then(|reply| Encoding::decode_known(reply).ok()).ok_or(self)
     }
 
     /// The error that stops a node, because it could not convert its data to version `to`.
@@ -74,7 +107,7 @@ impl ServiceRefusal {
 
 impl fmt::Display for ServiceRefusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
+        f.write_str(&self.reason)
     }
 }
 

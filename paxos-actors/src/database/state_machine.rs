@@ -3,7 +3,7 @@
 use std::io::{self, BufRead, Write};
 use std::path::Path;
 
-use paxos_core::internal::ContentHash;
+use paxos_core::internal::{ActorTable, ContentHash};
 use paxos_core::{Access, AccessContext, Context, Encoding, SessionId, Slot, Time};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -67,6 +67,9 @@ pub trait DiskStateMachine: Send + Sized + 'static {
     /// Two programs have equal digests for equal writes only if this number is equal.
     #[doc(hidden)]
     const DIGEST_VERSION: u32 = 0;
+    /// The methods of an actor.
+    #[doc(hidden)]
+    const ACTOR: Option<&'static ActorTable> = None;
 
     /// What [`open`](Self::open) needs, such as the size of a cache. It can differ between nodes,
     /// so it must not change any result. [`NodeBuilder::database`](crate::NodeBuilder::database)
@@ -248,6 +251,12 @@ pub trait DiskStateMachine: Send + Sized + 'static {
     #[doc(hidden)]
     fn open_scratch(space: &mut ScratchSpace) -> io::Result<(Self, Option<Vec<u8>>)> {
         Self::open(&Self::Config::default(), space.folder()?)
+    }
+
+    /// The values of the gauges of an actor. It is empty if they cannot be read now.
+    #[doc(hidden)]
+    fn read_gauges(&self) -> io::Result<Vec<f64>> {
+        Ok(Vec::new())
     }
 
     /// The keys or rows for a report of the test kit. It is called directly after a commit.

@@ -31,6 +31,8 @@ pub(crate) struct GraphConfig {
     pub(crate) cluster: ClusterFile,
     pub(crate) settings: NodeSettings,
     pub(crate) on_changed_results: OnChangedResults,
+    /// Whether an actor must have the names of the programs before it.
+    pub(crate) checks_names: bool,
     pub(crate) me: NodeId,
     pub(crate) folder: PathBuf,
     /// The address at which other nodes and clients reach this node.

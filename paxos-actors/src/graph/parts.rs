@@ -87,6 +87,9 @@ pub(super) fn setup(config: &GraphConfig, started: Time) -> RunSetup {
         network: network_details(config),
         allows_differences: config.settings.allow_differences,
         types: Some((config.service.types)()),
+        actor: config.service.actor,
+        service_name: config.service.name,
+        program_version: config.service.program_version,
         held_version: config.settings.hold_upgrade.then_some(config.service.version),
         started,
     }

@@ -23,8 +23,10 @@ use crate::applier::start::OpenedGate;
 use crate::config::start_error::StartError;
 use crate::legacy;
 use crate::log::known_commands::KnownCommands;
+use crate::log::known_methods::KnownMethods;
 use crate::log::writer::open_log;
-use crate::log::{Disk, Log, OpenError, Snapshots, StateFile};
+use crate::log::{Disk, DiskError, Log, OpenError, Snapshots, StateFile};
+use crate::methods::names::MethodNames;
 use crate::runtime::service::BoxedReplica;
 
 /// A larger snapshot would delay the start. Its state is compared at the next snapshot.
@@ -67,6 +69,38 @@ impl Run {
     }
 }
 
+/// Compares the names of this program with those of the earlier ones, and stores them.
+///
+/// `state` is `None` if the replay has failed. A lost name is then the likely cause, and its error
+/// has the remedy. Only a program that has replayed the log may speak for its version.
+fn compare_programs(
+    config: &GraphConfig,
+    disk: &mut dyn Disk,
+    state: Option<&State>,
+) -> Result<KnownCommands, StartError> {
+    let service = &config.service;
+    let failed = |error: DiskError| StartError::from(OpenError::Log(error.into()));
+    if let Some(actor) = service.actor {
+        let known = KnownMethods::read(disk).map_err(failed)?;
+        let names = MethodNames::of(actor);
+        let runs = state.map_or(service.version, |state| {
+            state.applier.replica().configurations().newest().1.service_version
+        });
+        if (config.checks_names || state.is_none())
+            && let Some(lost) = known.lost_in(&names, actor.removed, runs)
+        {
+            return Err(StartError::Types(lost));
+        }
+        if state.is_some() {
+            known.store(disk, service.version, names).map_err(failed)?;
+        }
+    }
+    if state.is_none() {
+        return Ok(KnownCommands::default());
+    }
+    KnownCommands::update(disk, service.version, (service.command_variants)()).map_err(failed)
+}
+
 /// Opens the data directory. A witness has no [`State`].
 pub(super) fn recover(
     config: &GraphConfig,
@@ -105,12 +139,12 @@ pub(super) fn recover(
             &mut log,
         )
     };
-    let state = identity.role.learns().then(recover).transpose()?;
-    // Only a program that has replayed the log may speak for its version.
-    let commands = for_commands.filter(|_| state.is_some()).map(|mut disk| {
-        KnownCommands::update(&mut *disk, service.version, (service.command_variants)())
-    });
-    let commands = commands.transpose().map_err(|error| OpenError::Log(error.into()))?;
+    let state = identity.role.learns().then(recover);
+    let commands = match (for_commands, &state) {
+        (Some(mut disk), Some(state)) => compare_programs(config, &mut *disk, state.as_ref().ok())?,
+        _ => KnownCommands::default(),
+    };
+    let state = state.transpose()?;
     // A wrong program has failed by now, and has left the way back open.
     legacy::raise_to_oldest_peer(&mut log)?;
     let membership = match &state {
@@ -131,7 +165,7 @@ pub(super) fn recover(
         next,
         divergence,
         forks,
-        commands: commands.unwrap_or_default(),
+        commands,
     };
     Ok((run, log, state))
 }

@@ -1,5 +1,6 @@
 //! Reads the arguments of a request. Each one is obeyed, or refused by its name.
 
+use std::borrow::Cow;
 use std::future::{Ready, ready};
 use std::ops::Deref;
 
@@ -101,7 +102,7 @@ fn check_headers(request: &HttpRequest) -> Result<(), HttpError> {
     }
 }
 
-fn decode_json<T: DeserializeOwned>(
+pub(super) fn decode_json<T: DeserializeOwned>(
     part: &str,
     json: &[u8],
     is_strict: bool,
@@ -140,9 +141,22 @@ fn decode_rounding<T: DeserializeOwned>(
     }
 }
 
-fn merged<T: DeserializeOwned>(request: &HttpRequest) -> Result<T, HttpError> {
+/// The body, unless it belongs to a `GET` and is not declared as JSON.
+pub(super) fn json_of_arguments(request: &HttpRequest) -> Result<Bytes, HttpError> {
     let is_ignored = request.method() == Method::GET && !has_json_type(request);
-    let json = if is_ignored { Bytes::from_static(b"{}") } else { json_of(request)? };
+    if is_ignored { Ok(Bytes::from_static(b"{}")) } else { json_of(request) }
+}
+
+/// The query parameters, without the cache buster.
+pub(super) fn url_parameters(
+    request: &HttpRequest,
+) -> impl Iterator<Item = (Cow<'_, str>, Cow<'_, str>)> {
+    let all = form_urlencoded::parse(request.query_string().as_bytes());
+    all.filter(|(name, _)| name != CACHE_BUSTER)
+}
+
+fn merged<T: DeserializeOwned>(request: &HttpRequest) -> Result<T, HttpError> {
+    let json = json_of_arguments(request)?;
     match fits_tree(&json).then(|| parse("body", &json)).transpose()? {
         Some(InputTree::Object(fields)) => read_all("request", with_parameters(request, fields)?),
         _ if request.query_string().is_empty() => {
@@ -153,9 +167,25 @@ fn merged<T: DeserializeOwned>(request: &HttpRequest) -> Result<T, HttpError> {
 }
 
 /// The tree would round a long integer.
-fn fits_tree(json: &[u8]) -> bool {
-    json.iter().filter(|byte| b",[{".contains(byte)).count() <= TREE_VALUES_MAX
+pub(super) fn fits_tree(json: &[u8]) -> bool {
+    (json.len() <= TREE_VALUES_MAX || count_values(json) <= TREE_VALUES_MAX)
         && long_integers::as_floats(json).is_none()
+}
+
+/// The number of commas and opening brackets outside of strings.
+fn count_values(json: &[u8]) -> usize {
+    let mut count = 0;
+    let mut is_in_string = false;
+    let mut bytes = json.iter();
+    while let Some(byte) = bytes.next() {
+        match byte {
+            b'\\' => _ = bytes.next(),
+            b'"' => is_in_string = !is_in_string,
+            b',' | b'[' | b'{' if !is_in_string => count += 1,
+            _ => {}
+        }
+    }
+    count
 }
 
 fn has_json_type(request: &HttpRequest) -> bool {
@@ -168,11 +198,11 @@ fn with_parameters(
 ) -> Result<InputTree, HttpError> {
     check_url(request)?;
     let of_body = fields.len();
-    for (name, text) in form_urlencoded::parse(request.query_string().as_bytes()) {
+    for (name, text) in url_parameters(request) {
         // A struct has few fields, so a body with more is an error anyway.
         let mut first_fields = fields[..of_body].iter().take(64);
         let is_in_body = first_fields.any(|(key, value)| *key == name && value.equals_text(&text));
-        if name != CACHE_BUSTER && !is_in_body {
+        if !is_in_body {
             fields.push((name.into_owned(), InputTree::Text(text.into_owned())));
         }
     }
@@ -180,7 +210,7 @@ fn with_parameters(
 }
 
 /// The extractors of actix-web replace invalid bytes, so that two names would become one.
-fn check_url(request: &HttpRequest) -> Result<(), HttpError> {
+pub(super) fn check_url(request: &HttpRequest) -> Result<(), HttpError> {
     let parts = request.uri().path().split('/').chain(request.query_string().split('&'));
     for part in parts {
         if percent_decode_str(part).decode_utf8().is_err() {
@@ -213,12 +243,12 @@ fn json_of(request: &HttpRequest) -> Result<Bytes, HttpError> {
     Ok(body.slice_ref(json))
 }
 
-fn parse(part: &str, json: &[u8]) -> Result<InputTree, HttpError> {
+pub(super) fn parse(part: &str, json: &[u8]) -> Result<InputTree, HttpError> {
     serde_json::from_slice(json).map_err(|error| invalid(part, &error.to_string()))
 }
 
 /// Like [`read`], and an unknown field is an error: it may be a misspelt condition.
-fn read_all<T: DeserializeOwned>(part: &str, tree: InputTree) -> Result<T, HttpError> {
+pub(super) fn read_all<T: DeserializeOwned>(part: &str, tree: InputTree) -> Result<T, HttpError> {
     let mut unknown = None;
     let mut note = |path: serde_ignored::Path<'_>| {
         unknown.get_or_insert_with(|| unknown_field(&path));
@@ -238,7 +268,7 @@ fn read<'de, T: DeserializeOwned>(
     serde_path_to_error::deserialize(from).map_err(|error| invalid(part, &error.to_string()))
 }
 
-fn invalid(part: &str, why: &str) -> HttpError {
+pub(super) fn invalid(part: &str, why: &str) -> HttpError {
     HttpError::quoting(format!("the {part} is not valid: {why}"))
 }
 

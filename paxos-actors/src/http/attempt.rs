@@ -153,7 +153,9 @@ impl KeyedAttempt {
                 return Some(error.after_effect());
             }
             // A lookup would wait for the same quorum, or add to the load.
-            if matches!(status, StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE) {
+            if matches!(status, StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE)
+                && !error.is_too_new()
+            {
                 return Some(error.with_unknown_outcome());
             }
         }

@@ -5,7 +5,9 @@ use std::ops::Deref;
 
 use actix_web::dev::Payload;
 use actix_web::{FromRequest, HttpRequest, HttpResponse};
-use paxos_core::{ReadLevel, StateMachine, TopicFilter};
+use paxos_core::internal::{ActorRequest, ActorResponse};
+use paxos_core::{ActorMessage, ReadLevel, StateMachine, TopicFilter};
+use paxos_net::internal::output_of;
 use paxos_net::{Client, ClientError, ClientOf, Read};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -20,6 +22,31 @@ pub struct HttpCallerOf<S: StateMachine> {
 }
 
 impl<S: StateMachine> HttpCallerOf<S> {
+    /// Calls a method of the actor, and returns its result. A command runs exactly once, under the
+    /// `Idempotency-Key` of the request if it has one. A query is linearizable.
+    ///
+    /// # Errors
+    /// See [`HttpCaller::execute`].
+    pub async fn send<M: ActorMessage<S>>(&self, message: M) -> Result<M::Output, HttpError> {
+        let response = match message.into_request() {
+            ActorRequest::Command(command) => ActorResponse::Command(self.execute(&command).await?),
+            ActorRequest::Query(query) => ActorResponse::Query(self.query(&query).await?),
+        };
+        Ok(output_of::<S, M>(response)?)
+    }
+
+    /// Like [`send`](Self::send), for a query with this guarantee. The result also says which state
+    /// has answered.
+    ///
+    /// # Errors
+    /// See [`paxos_net::ClientError`].
+    pub async fn fetch<M>(&self, query: M, level: ReadLevel) -> Result<Read<M::Output>, HttpError>
+    where
+        M: ActorMessage<S> + Into<S::Query>,
+    {
+        Ok(self.client.fetch(query, level).await?)
+    }
+
     /// Runs a command exactly once, under the `Idempotency-Key` of the request if it has one.
     ///
     /// # Errors

@@ -6,15 +6,19 @@ use actix_web::http::StatusCode;
 use actix_web::http::header::RETRY_AFTER;
 use actix_web::{HttpResponse, ResponseError};
 use paxos_core::Rejection;
+use paxos_core::internal::printable;
 use paxos_net::ClientError;
 use paxos_net::internal::is_timeout;
 use serde::Serialize;
 use thiserror::Error;
 
 use super::Versioned;
+use super::versioned::with_field;
 
 /// A message that quotes input keeps this many bytes at each end.
 const KEPT_BYTES: usize = 200;
+
+const TOO_NEW: &str = "too_new";
 
 /// Why a request failed, with the status of the answer.
 ///
@@ -41,6 +45,9 @@ pub struct HttpError {
     /// Distinguishes the error from others with its status.
     #[serde(skip_serializing_if = "Option::is_none")]
     code: Option<&'static str>,
+    /// The JSON of the error that a method has returned.
+    #[serde(skip)]
+    detail: Option<Box<str>>,
     /// See [`HttpError::denies_effect`].
     #[serde(skip)]
     denies_effect: bool,
@@ -56,6 +63,7 @@ impl HttpError {
             status,
             message: message.into(),
             code: None,
+            detail: None,
             denies_effect: false,
             is_timeout: false,
         }
@@ -69,6 +77,29 @@ impl HttpError {
     /// The service rejected the command, which changed nothing: 409.
     pub fn rejected(error: &impl Display) -> Self {
         Self::new(StatusCode::CONFLICT, error.to_string())
+    }
+
+    /// A method has returned an error with this JSON.
+    pub(super) fn refused(status: u16, text: &impl Display, detail: &str) -> Self {
+        let status = StatusCode::from_u16(status).expect("the macro has checked it");
+        let error = Self::new(status, printable(text)).with_code("refused");
+        HttpError { detail: Some(detail.into()), ..error }
+    }
+
+    pub(super) fn with_code(self, code: &'static str) -> Self {
+        HttpError { code: Some(code), ..self }
+    }
+
+    /// The body of the answer, if a method has returned this error.
+    #[doc(hidden)]
+    pub fn json_of_refusal(&self) -> Option<String> {
+        let object = Versioned::of(self).to_json().ok()?;
+        Some(with_field(object, "detail", self.detail.as_ref()?))
+    }
+
+    /// Whether the cluster has answered that it lacks the version of the call.
+    pub(super) fn is_too_new(&self) -> bool {
+        self.code == Some(TOO_NEW)
     }
 
     /// Like [`Self::invalid`], for a message that quotes input of any length.
@@ -223,12 +254,14 @@ impl From<ClientError> for HttpError {
             ClientError::Suspected { .. } => Some("suspected"),
             ClientError::Rejected(Rejection::RepeatDiffers) => Some("repeat_differs"),
             ClientError::Rejected(Rejection::KeyReused) => Some("key_reused"),
+            ClientError::Rejected(Rejection::TooNew { .. }) => Some(TOO_NEW),
             _ => None,
         };
         // A fault of the node makes no promise, and must stay visible as one.
         let makes_promise = status != StatusCode::INTERNAL_SERVER_ERROR;
         let denies_effect = makes_promise && error.certainly_not_applied();
-        HttpError { status, message, code, denies_effect, is_timeout: is_timeout(&error) }
+        let is_timeout = is_timeout(&error);
+        HttpError { status, message, code, detail: None, denies_effect, is_timeout }
     }
 }
 
@@ -242,7 +275,10 @@ impl ResponseError for HttpError {
         if self.status == StatusCode::TOO_MANY_REQUESTS {
             response.insert_header((RETRY_AFTER, "1"));
         }
-        response.json(Versioned::of(self))
+        match self.json_of_refusal() {
+            Some(body) => response.content_type("application/json").body(body),
+            None => response.json(Versioned::of(self)),
+        }
     }
 }
 

@@ -4,12 +4,10 @@ use actix_web::HttpResponse;
 use actix_web::web::Data;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use bytes::Bytes;
-use paxos_core::internal::failure_in;
+use paxos_core::internal::{ActorTable, EventJson, failure_in, json_of_event};
 use paxos_core::{Encoding, Position, Slot, TopicFilter};
-use paxos_net::internal::check_topics;
+use paxos_net::internal::{check_topics, undecodable};
 use paxos_net::{ClientError, Watched};
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use utoipa::IntoParams;
@@ -18,29 +16,20 @@ use super::arguments::Arguments;
 use super::event_id::EventId;
 use super::events::next_with_room;
 use super::login::GenericCaller;
+use super::versioned::with_field;
 use super::{HttpCaller, HttpError, ServerEvent, Versioned};
 
 pub(super) const PATH: &str = "/v1/events";
 
 /// The types that a program has declared for its events, by the beginning of their topics.
 #[derive(Clone, Default)]
-pub(crate) struct EventTypes(Vec<(String, EventEncoder)>);
-
-/// Gives the JSON of an event, with its content as one type.
-type EventEncoder = fn(&PublishedEvent) -> Result<serde_json::Result<String>, ClientError>;
-
-struct PublishedEvent {
-    position: Position,
-    topic: String,
-    bytes: Bytes,
-}
+pub(crate) struct EventTypes(Vec<(String, EventJson)>);
 
 #[derive(Serialize)]
-struct EventFields<'a, C> {
+struct EventFields<'a> {
     topic: &'a str,
     slot: u64,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    event: Option<C>,
+    /// The encoded content, if it has no JSON.
     #[serde(skip_serializing_if = "Option::is_none")]
     bytes: Option<String>,
 }
@@ -63,50 +52,47 @@ pub(super) struct EventSelection {
 }
 
 impl EventTypes {
-    pub(crate) fn add<E: Serialize + DeserializeOwned>(&mut self, prefix: &str) {
-        self.0.push((prefix.to_owned(), PublishedEvent::json_as::<E>));
+    /// The topics that an actor declares.
+    pub(super) fn of(actor: Option<&ActorTable>) -> Self {
+        let topics = actor.into_iter().flat_map(|actor| actor.topics);
+        EventTypes(topics.map(|topic| (topic.prefix.to_owned(), topic.json)).collect())
+    }
+
+    pub(crate) fn add(&mut self, prefix: &str, json: EventJson) {
+        self.0.push((prefix.to_owned(), json));
+    }
+
+    fn json_of(
+        &self,
+        position: Position,
+        topic: &str,
+        bytes: &[u8],
+    ) -> Result<serde_json::Result<String>, ClientError> {
+        let fields =
+            |bytes| Versioned::of(EventFields { topic, slot: position.slot.0, bytes }).to_json();
+        Ok(match self.content_of(topic, bytes)? {
+            Some(content) => {
+                content.and_then(|content| Ok(with_field(fields(None)?, "event", &content)))
+            }
+            None => fields(Some(BASE64_STANDARD.encode(bytes))),
+        })
     }
 
     /// Only the self-describing encoding can be read without a type.
-    fn json_of(&self, event: &PublishedEvent) -> Result<serde_json::Result<String>, ClientError> {
-        let declared = self.0.iter().filter(|(prefix, _)| event.topic.starts_with(prefix));
-        if let Some((_, encode)) = declared.max_by_key(|(prefix, _)| prefix.len()) {
-            return encode(event);
+    fn content_of(
+        &self,
+        topic: &str,
+        bytes: &[u8],
+    ) -> Result<Option<serde_json::Result<String>>, ClientError> {
+        let declared = self.0.iter().filter(|(prefix, _)| topic.starts_with(prefix));
+        if let Some((_, json)) = declared.max_by_key(|(prefix, _)| prefix.len()) {
+            return json(bytes).map(Some).map_err(|error| undecodable("an event", &error));
         }
-        if let Some(why) = failure_in(&event.bytes) {
+        if let Some(why) = failure_in(bytes) {
             return Err(ClientError::ServiceFault(why.to_owned()));
         }
-        if Encoding::of(&event.bytes) == Encoding::SelfDescribing
-            && let Ok(json) = event.json_as::<Value>()
-        {
-            return Ok(json);
-        }
-        Ok(event.json(None::<()>))
-    }
-}
-
-impl PublishedEvent {
-    fn decode<E: DeserializeOwned>(&self) -> Result<E, ClientError> {
-        let PublishedEvent { position, bytes, .. } = self;
-        let encoded =
-            Watched::Event { position: *position, topic: String::new(), event: bytes.clone() };
-        match encoded.decode()? {
-            Watched::Event { event, .. } => Ok(event),
-            _ => unreachable!("decoding keeps the variant"),
-        }
-    }
-
-    fn json_as<E: Serialize + DeserializeOwned>(
-        &self,
-    ) -> Result<serde_json::Result<String>, ClientError> {
-        Ok(self.json(Some(self.decode::<E>()?)))
-    }
-
-    /// Without a content, it has the encoded bytes.
-    fn json(&self, event: Option<impl Serialize>) -> serde_json::Result<String> {
-        let bytes = event.is_none().then(|| BASE64_STANDARD.encode(&self.bytes));
-        Versioned::of(EventFields { topic: &self.topic, slot: self.position.slot.0, event, bytes })
-            .to_json()
+        let is_described = Encoding::of(bytes) == Encoding::SelfDescribing;
+        Ok(is_described.then(|| json_of_event::<Value>(bytes).ok()).flatten())
     }
 }
 
@@ -159,7 +145,7 @@ pub(super) async fn events(
             let id = EventId::new(&server, watcher.after());
             let event = match watched {
                 Watched::Event { position, topic, event: bytes } => {
-                    match types.json_of(&PublishedEvent { position, topic, bytes }) {
+                    match types.json_of(position, &topic, &bytes) {
                         Ok(json) => ServerEvent::of_json(id, json),
                         Err(error) => ServerEvent::error_at(id, &error.into()),
                     }

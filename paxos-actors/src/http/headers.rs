@@ -17,7 +17,12 @@ pub(super) const IDEMPOTENCY_KEY: &str = "Idempotency-Key";
 
 /// Whether a request may have an effect, judging by its method and path.
 pub(super) fn may_run_commands(request: &HttpRequest) -> bool {
-    !request.method().is_safe() && request.path() != "/v1/query"
+    !request.method().is_safe() && !is_path_of_query(request.path())
+}
+
+/// Whether a request to this path only reads, also with `POST`.
+pub(super) fn is_path_of_query(path: &str) -> bool {
+    path == "/v1/query" || path.starts_with("/v1/query/")
 }
 
 /// Whether an earlier attempt may have had an effect under the key of this request.

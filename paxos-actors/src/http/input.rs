@@ -10,6 +10,8 @@ use serde::de::{Deserialize, Deserializer, IntoDeserializer, MapAccess, SeqAcces
 use serde::forward_to_deserialize_any;
 use serde_json::{Error, Value};
 
+use super::long_integers;
+
 /// A value of a request.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum InputTree {
@@ -29,6 +31,16 @@ impl InputTree {
             InputTree::Scalar(value) => text.parse::<Value>().is_ok_and(|parsed| parsed == *value),
             InputTree::Array(_) | InputTree::Object(_) => false,
         }
+    }
+
+    /// The text of a parameter is JSON where its type asks for several values.
+    fn parsed(self) -> Result<Self, Error> {
+        let InputTree::Text(text) = &self else { return Ok(self) };
+        if long_integers::as_floats(text.as_bytes()).is_some() {
+            return Err(serde::de::Error::custom("write an integer beyond 64 bits as a string"));
+        }
+        let no_json = |error| serde::de::Error::custom(format_args!("expected JSON: {error}"));
+        serde_json::from_str(text).map_err(no_json)
     }
 
     fn as_text(&self) -> Option<&str> {
@@ -71,6 +83,14 @@ macro_rules! floats_from_digits {
                 }
                 None => self.deserialize_any(visitor),
             }
+        }
+    )*};
+}
+
+macro_rules! several_values {
+    ($($method:ident($($argument:ty),*),)*) => {$(
+        fn $method<V: Visitor<'de>>(self, $(_: $argument,)* visitor: V) -> Result<V::Value, Error> {
+            self.parsed()?.deserialize_any(visitor)
         }
     )*};
 }
@@ -122,6 +142,9 @@ impl<'de> Deserializer<'de> for InputTree {
     ) -> Result<V::Value, Error> {
         match self {
             InputTree::Scalar(value) => value.deserialize_enum(name, variants, visitor),
+            InputTree::Text(ref text) if text.starts_with('{') => {
+                self.parsed()?.deserialize_enum(name, variants, visitor)
+            }
             InputTree::Text(text) => visitor.visit_enum(text.into_deserializer()),
             InputTree::Object(object) if object.len() == 1 => {
                 visitor.visit_enum(MapAccessDeserializer::new(entries(object)))
@@ -151,9 +174,16 @@ impl<'de> Deserializer<'de> for InputTree {
         deserialize_f64 => visit_f64(f64),
     }
 
+    several_values! {
+        deserialize_seq(),
+        deserialize_tuple(usize),
+        deserialize_tuple_struct(&'static str, usize),
+        deserialize_map(),
+        deserialize_struct(&'static str, &'static [&'static str]),
+    }
+
     forward_to_deserialize_any! {
-        char str string bytes byte_buf unit unit_struct seq tuple tuple_struct map struct
-        identifier ignored_any
+        char str string bytes byte_buf unit unit_struct identifier ignored_any
     }
 }
 

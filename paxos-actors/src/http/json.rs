@@ -10,6 +10,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::arguments::decode;
+use super::versioned::with_field;
 use super::{BODY_MAX, HttpError, Versioned};
 
 /// The answer to a read, with the state that it comes from.
@@ -43,6 +44,12 @@ pub fn answer(body: impl Serialize) -> HttpResponse {
 /// An answer with a JSON object, and the state that it comes from.
 pub fn answer_from(source: ReadSource, answer: impl Serialize) -> HttpResponse {
     respond(Versioned::of(answer).to_json_with(&source))
+}
+
+/// The answer with the JSON of the result of a method, and for a query with its state.
+pub(super) fn with_result(json: &str, source: Option<ReadSource>) -> HttpResponse {
+    let object = Versioned::of(source).to_json();
+    respond(object.map(|object| with_field(object, "result", json)))
 }
 
 fn respond(body: serde_json::Result<String>) -> HttpResponse {

@@ -41,7 +41,7 @@ pub(super) struct NoUser;
 /// allows them, because they would otherwise get past its routes.
 pub(super) struct GenericCaller;
 
-/// The callers of `/v1/command`, `/v1/query` and `/v1/events`.
+/// The callers of `/v1/command`, `/v1/query`, the paths below them, and `/v1/events`.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum GenericRoutes {
     /// The server lacks these paths.

@@ -7,6 +7,8 @@
 //!
 //! | request | answer |
 //! |---|---|
+//! | `POST /v1/command/NAME` with the arguments of a method | `{"v":1,"result":..}` |
+//! | `GET` or `POST /v1/query/NAME` | the same, with `read` and `slot` |
 //! | `POST /v1/command` with a command | `{"v":1,"reply":..}` |
 //! | `POST /v1/query` with a query | `{"v":1,"answer":..,"read":"linearizable","slot":..}` |
 //! | `GET /v1/status`, with `?follow` as a stream | the leader and the state of every node |
@@ -52,6 +54,9 @@ mod listener;
 mod live;
 pub(crate) mod login;
 mod long_integers;
+pub(crate) mod method_call;
+mod method_routes;
+mod method_schemas;
 mod methods;
 mod openapi;
 mod page;
@@ -67,7 +72,6 @@ mod socket_owner;
 mod state;
 mod stream_quota;
 mod system;
-pub(crate) mod text_keys;
 pub(crate) mod token;
 pub(crate) mod versioned;
 mod waiting;
@@ -266,11 +270,11 @@ impl Server {
         let page = web::Data::new(page);
         let targets = route_closures.iter().filter_map(|route| route.target.clone());
         let description = service.describe(&routes, targets.clone());
-        let paths = web::Data::new(PathMethods::of(&description).with(targets.clone()));
+        let all_targets = targets.clone().chain(service.method_targets());
+        let paths = web::Data::new(PathMethods::of(&description).with(all_targets));
         let public_url = settings.http_public_url.as_ref();
-        let schemas = service.schemas.as_ref();
         let description =
-            web::Data::new(Description::new(&description, targets, schemas, public_url));
+            web::Data::new(Description::new(&description, targets, &service, public_url));
         let app = move || {
             let add = |config: &mut web::ServiceConfig| {
                 for routes in &routes {

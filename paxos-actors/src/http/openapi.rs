@@ -6,9 +6,11 @@ use serde_json::{Value, json};
 use utoipa::openapi::OpenApi;
 
 use super::caller::LAST_EVENT_ID;
-use super::headers::IDEMPOTENCY_KEY;
+use super::headers::{IDEMPOTENCY_KEY, is_path_of_query};
+use super::method_schemas;
 use super::request_keys::KEY_MAX;
-use super::service_schemas::{ServiceSchemas, reference};
+use super::routes::ServiceCalls;
+use super::service_schemas::reference;
 use crate::config::public_url::PublicUrl;
 
 const METHODS: [&str; 5] = ["get", "post", "put", "patch", "delete"];
@@ -54,15 +56,21 @@ impl Description {
     pub(super) fn new(
         paths: &OpenApi,
         routes: impl Iterator<Item = (Method, String)>,
-        service: Option<&ServiceSchemas>,
+        service: &ServiceCalls,
         public_url: Option<&PublicUrl>,
     ) -> Self {
         let mut api = serde_json::to_value(paths).expect("plain data always encodes");
         for (method, pattern) in routes {
             list_route(&mut api["paths"], &method, &pattern);
         }
-        if let Some(service) = service {
-            service.insert_into(&mut api);
+        for (name, schema) in common_schemas() {
+            api["components"]["schemas"][name] = schema;
+        }
+        if let Some(schemas) = &service.schemas {
+            schemas.insert_into(&mut api);
+        }
+        if let Some(actor) = service.actor {
+            method_schemas::insert_into(&mut api, actor, service.has_generic_routes());
         }
         let schemas = api["components"]["schemas"].clone();
         for (path, item) in api["paths"].as_object_mut().into_iter().flatten() {
@@ -72,15 +80,12 @@ impl Description {
                         let response = &mut operation["responses"]["304"];
                         set_default(&mut response["description"], NOT_MODIFIED.into());
                     }
-                    complete(operation, method != "get" && path != "/v1/query", &schemas);
+                    complete(operation, method != "get" && !is_path_of_query(path), &schemas);
                     if PROBES.contains(&path.as_str()) {
                         operation["security"] = json!([{}]);
                     }
                 }
             }
-        }
-        for (name, schema) in common_schemas() {
-            api["components"]["schemas"][name] = schema;
         }
         api["components"]["securitySchemes"]["token"] = json!({
             "type": "http",
@@ -218,7 +223,10 @@ fn common_schemas() -> [(&'static str, Value); 4] {
     let mut error = object(json!({ "v": version, "error": { "type": "string" } }));
     error["properties"]["code"] = json!({
         "type": "string",
-        "description": "`dropped` if the command has failed on every replica, and had no effect. \
+        "description": "`refused` if the method has returned an error. \
+                        `too_new` if the cluster does not run the version of this call yet. \
+                        `unknown_method` or `unknown_argument` if this node lacks that name. \
+                        `dropped` if the command has failed on every replica, and had no effect. \
                         `repeat_differs` if an earlier attempt has decided otherwise. \
                         `key_reused` if a request with other bytes has used the key. \
                         `partly_applied` if a step has failed after a command had an effect. \

@@ -6,8 +6,10 @@ use std::pin::Pin;
 use actix_web::HttpResponse;
 use actix_web::http::Method;
 use actix_web::web::{Data, Json, ServiceConfig, get, post};
+use paxos_core::internal::{ActorTable, MethodKind};
 use paxos_core::{ReadLevel, StateMachine};
 use paxos_net::Severity;
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use utoipa::openapi::{Info, OpenApi};
@@ -15,8 +17,10 @@ use utoipa::{OpenApi as _, ToSchema};
 
 use super::arguments::{decode, parameters};
 use super::event_route::{self, EventTypes};
-use super::json::{answer, answer_from};
+use super::json::{answer, answer_from, with_result};
 use super::login::{GenericCaller, GenericRoutes, NoUser};
+use super::method_call::{MethodCall, result_json};
+use super::method_routes;
 use super::openapi::Description;
 use super::service_schemas::ServiceSchemas;
 use super::{HttpCaller, HttpError, ReadParameter, Routes, ServerState, Versioned, live, page};
@@ -68,8 +72,10 @@ pub(crate) struct ServiceCalls {
     pub(crate) generic_routes: GenericRoutes,
     pub(crate) schemas: Option<ServiceSchemas>,
     pub(crate) event_types: EventTypes,
-    command: fn(HttpCaller) -> Answered,
-    query: fn(HttpCaller, ReadLevel) -> Answered,
+    pub(super) actor: Option<&'static ActorTable>,
+    /// Without a method, these two read the whole command or query from the body.
+    pub(super) command: fn(HttpCaller, Option<MethodCall>) -> Answered,
+    pub(super) query: fn(HttpCaller, Option<MethodCall>, ReadLevel) -> Answered,
 }
 
 impl ServiceCalls {
@@ -80,20 +86,50 @@ impl ServiceCalls {
             version: S::VERSION,
             generic_routes: GenericRoutes::NotForUsers,
             schemas: None,
-            event_types: EventTypes::default(),
-            command: |caller| {
+            event_types: EventTypes::of(S::ACTOR),
+            actor: S::ACTOR,
+            command: |caller, call| {
                 Box::pin(async move {
-                    let reply = caller.execute::<S>(&decode(&caller.request, true)?).await?;
-                    Ok(answer(Reply { reply }))
+                    let method = call.as_ref().map(MethodCall::method);
+                    let reply = caller.execute::<S>(&request_of(&caller, call)?).await?;
+                    match S::ACTOR.zip(method) {
+                        Some((actor, method)) => {
+                            Ok(with_result(&result_json(actor, method, &reply)?, None))
+                        }
+                        None => Ok(answer(Reply { reply })),
+                    }
                 })
             },
-            query: |caller, level| {
+            query: |caller, call, level| {
                 Box::pin(async move {
-                    let read = caller.query::<S>(&decode(&caller.request, true)?, level).await?;
-                    Ok(answer_from(read.source, Answer { answer: read.answer }))
+                    let method = call.as_ref().map(MethodCall::method);
+                    let read = caller.query::<S>(&request_of(&caller, call)?, level).await?;
+                    match S::ACTOR.zip(method) {
+                        Some((actor, method)) => {
+                            let json = result_json(actor, method, &read.answer)?;
+                            Ok(with_result(&json, Some(read.source)))
+                        }
+                        None => Ok(answer_from(read.source, Answer { answer: read.answer })),
+                    }
                 })
             },
         }
+    }
+
+    /// The HTTP methods and paths of the methods of an actor.
+    pub(super) fn method_targets(&self) -> Vec<(Method, String)> {
+        let mut targets = Vec::new();
+        for method in self.actor.map_or(&[][..], |actor| actor.methods) {
+            targets
+                .extend(method_routes::own_target(method).map(|(verb, path)| (verb, path.into())));
+            if self.has_generic_routes() {
+                targets.push((Method::POST, method_routes::path_of(method)));
+                if method.kind == MethodKind::Query {
+                    targets.push((Method::GET, method_routes::path_of(method)));
+                }
+            }
+        }
+        targets
     }
 
     /// The name of the service.
@@ -101,7 +137,7 @@ impl ServiceCalls {
         self.name
     }
 
-    fn has_generic_routes(&self) -> bool {
+    pub(super) fn has_generic_routes(&self) -> bool {
         self.generic_routes != GenericRoutes::Absent
     }
 
@@ -129,6 +165,13 @@ impl ServiceCalls {
     }
 }
 
+fn request_of<T: DeserializeOwned>(
+    caller: &HttpCaller,
+    call: Option<MethodCall>,
+) -> Result<T, HttpError> {
+    call.map_or_else(|| decode(&caller.request, true), MethodCall::decode)
+}
+
 pub(super) fn add(config: &mut ServiceConfig, service: &ServiceCalls) {
     if service.has_generic_routes() {
         config.app_data(service.generic_routes);
@@ -150,6 +193,12 @@ pub(super) fn add_last(config: &mut ServiceConfig, service: &ServiceCalls) {
         config.app_data(Data::new(service.event_types.clone()));
         config.route(event_route::PATH, get().to(event_route::events));
     }
+    if let Some(actor) = service.actor {
+        if service.has_generic_routes() {
+            method_routes::add_named(config);
+        }
+        method_routes::add_own(config, actor);
+    }
 }
 
 /// Runs a command once.
@@ -166,7 +215,7 @@ async fn command(
     service: Data<ServiceCalls>,
 ) -> Result<HttpResponse, HttpError> {
     parameters::<NoArguments>(&caller.request)?;
-    (service.command)(caller).await
+    (service.command)(caller, None).await
 }
 
 /// Runs a query.
@@ -184,7 +233,7 @@ async fn query(
     service: Data<ServiceCalls>,
 ) -> Result<HttpResponse, HttpError> {
     let ReadParameter { read } = parameters(&caller.request)?;
-    (service.query)(caller, read).await
+    (service.query)(caller, None, read).await
 }
 
 async fn openapi(description: Data<Description>) -> Json<Data<Description>> {

@@ -1,8 +1,7 @@
 //! The version in every JSON object.
 
+use paxos_core::internal::to_json;
 use serde::{Deserialize, Serialize};
-
-use super::text_keys::to_json;
 
 /// The version of the JSON format.
 const VERSION: u32 = 1;
@@ -41,6 +40,13 @@ impl<T: Serialize> Versioned<T> {
     pub(super) fn to_json_with(&self, fields: &impl Serialize) -> serde_json::Result<String> {
         Ok(merged(self.to_json()?, &to_json(fields)?))
     }
+}
+
+/// Adds a field to a JSON object that is not empty. Its value is JSON already.
+pub fn with_field(mut object: String, name: &str, json: &str) -> String {
+    object.pop();
+    object.extend([",\"", name, "\":", json, "}"]);
+    object
 }
 
 /// The fields of two JSON objects. The first one is not empty.

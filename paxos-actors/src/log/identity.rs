@@ -25,6 +25,10 @@ const TEMPORARY: &str = "identity.tmp";
 pub(super) const COMMANDS: &str = "commands";
 pub(super) const NEXT_COMMANDS: &str = "commands.tmp";
 
+/// The names of the methods of an actor, and the file for their next content.
+pub(super) const METHODS: &str = "methods";
+pub(super) const NEXT_METHODS: &str = "methods.tmp";
+
 /// The files with the first results of the replica.
 pub(super) const RESULTS: &str = "results";
 pub(super) const OLD_RESULTS: &str = "results.old";
@@ -139,7 +143,7 @@ pub fn format_for_rejoin(
 /// Whether this name in a data directory is that of the identity, a segment, the snapshots, or a
 /// file of the replica.
 pub(crate) fn belongs_to_log(name: &str) -> bool {
-    [IDENTITY, TEMPORARY, SNAPSHOTS, COMMANDS, NEXT_COMMANDS].contains(&name)
+    [IDENTITY, TEMPORARY, SNAPSHOTS, COMMANDS, NEXT_COMMANDS, METHODS, NEXT_METHODS].contains(&name)
         || [RESULTS, OLD_RESULTS, NEXT_RESULTS, DIFFERENCE, NEXT_DIFFERENCE].contains(&name)
         || segment::is_log_file(name)
         || drop_files::is_about_drops(name)

@@ -26,6 +26,7 @@ pub(crate) mod frame;
 pub(crate) mod identity;
 pub(crate) mod inspection;
 pub(crate) mod known_commands;
+pub(crate) mod known_methods;
 pub(crate) mod lock;
 pub(crate) mod memory;
 mod own_files;

@@ -2,7 +2,7 @@
 
 use prometheus::Opts;
 
-const HELP: [(&str, &str); 43] = [
+const HELP: [(&str, &str); 47] = [
     ("paxos_finding", "1 while the node has a finding with this symptom."),
     ("paxos_leader", "The id of the leader; 0 if the node knows none."),
     ("paxos_is_leader", "1 if this node leads."),
@@ -39,6 +39,10 @@ const HELP: [(&str, &str); 43] = [
     ("paxos_http_responses_total", "HTTP responses by status."),
     ("paxos_is_witness", "1 if this node stores no state."),
     ("paxos_applied_commands_total", "Commands that this process has applied."),
+    ("paxos_commands_total", "Commands that this replica has run, by method and outcome."),
+    ("paxos_queries_total", "Queries that this replica has answered, by method and outcome."),
+    ("paxos_command_duration_seconds", "Time in the service, for one in 64 commands of a method."),
+    ("paxos_query_duration_seconds", "Time in the service, for one in 64 queries of a method."),
     ("paxos_dropped_commands_total", "Commands that the cluster has ever dropped."),
     ("paxos_dropped_command_info", "1 for each of the last 64 dropped commands."),
     ("paxos_awaits_verdict", "1 while the replica waits to learn whether a command is dropped."),

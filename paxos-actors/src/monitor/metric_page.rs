@@ -50,13 +50,13 @@ impl MetricPage {
         TextEncoder::new().encode_to_string(&families).expect("each metric has a name and a sample")
     }
 
-    fn add_gauge(&mut self, options: Opts, value: f64) {
+    pub(super) fn add_gauge(&mut self, options: Opts, value: f64) {
         let gauge = Gauge::with_opts(options).expect("the names are valid");
         gauge.set(value);
         self.add(gauge.collect());
     }
 
-    fn add_counter(&mut self, options: Opts, value: u64) {
+    pub(super) fn add_counter(&mut self, options: Opts, value: u64) {
         let counter = IntCounter::with_opts(options).expect("the names are valid");
         counter.inc_by(value);
         self.add(counter.collect());

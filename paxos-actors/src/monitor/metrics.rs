@@ -11,6 +11,7 @@ use tokio::time::Instant;
 
 use super::metric_help::options_of;
 use super::metric_page::MetricPage;
+use super::service_metrics::ServiceMetrics;
 use crate::log::DiskSpace;
 use crate::runtime::backups;
 use crate::runtime::gauges::Histograms;
@@ -28,6 +29,7 @@ pub(super) struct Metrics {
     commits: Histogram,
     writes: Histogram,
     responses: IntCounterVec,
+    service: ServiceMetrics,
     started: Instant,
     router: SharedRouter,
     endpoint: LocalNode,
@@ -43,7 +45,8 @@ impl Metrics {
             commit: Box::new(recorder(commits.clone())),
             write: Box::new(recorder(writes.clone())),
         });
-        Metrics { commits, writes, responses, started: Instant::now(), router, endpoint }
+        let service = ServiceMetrics::new(router.clone());
+        Metrics { commits, writes, responses, service, started: Instant::now(), router, endpoint }
     }
 
     /// Counts an answer of the HTTP server.
@@ -67,6 +70,7 @@ impl Metrics {
         page.add(self.commits.collect());
         page.add(self.writes.collect());
         page.add(self.responses.collect());
+        self.service.describe(&mut page);
         page.render()
     }
 

@@ -6,6 +6,8 @@ mod metric_help;
 mod metric_page;
 #[cfg(feature = "metrics")]
 mod metrics;
+#[cfg(feature = "metrics")]
+mod service_metrics;
 
 use std::time::Duration;
 

@@ -7,6 +7,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+#[cfg(feature = "http")]
+use paxos_core::internal::json_of_event;
 use paxos_core::{Detector, Election, NodeId, Role, StateMachine};
 #[cfg(feature = "http")]
 use paxos_net::ClientOf;
@@ -181,7 +183,7 @@ impl<S: StateMachine> NodeBuilder<S> {
     where
         E: serde::Serialize + serde::de::DeserializeOwned,
     {
-        self.with(|plan| plan.http.calls.event_types.add::<E>(prefix))
+        self.with(|plan| plan.http.calls.event_types.add(prefix, json_of_event::<E>))
     }
 
     /// Describes the command, the reply, the query and the answer in `/v1/openapi.json`. Each type
@@ -199,16 +201,16 @@ impl<S: StateMachine> NodeBuilder<S> {
         self.with(|plan| plan.http.calls.schemas = Some(schemas))
     }
 
-    /// Lets the users of [`authenticate`](Self::authenticate) call `/v1/command`, `/v1/query` and
-    /// `/v1/events`. Only [`StateMachine::allows`] then limits what they can do.
+    /// Lets the users of [`authenticate`](Self::authenticate) call `/v1/command`, `/v1/query`,
+    /// the paths below them, and `/v1/events`. Only the access rules then limit what they can do.
     #[cfg(feature = "http")]
     pub fn generic_routes_for_users(self) -> Self {
         self.with(|plan| plan.http.calls.generic_routes = crate::http::GenericRoutes::ForAll)
     }
 
-    /// Removes `/v1/command`, `/v1/query` and `/v1/events`, so that HTTP reaches the service only
-    /// through its own routes. Clients with a certificate can still send every command and query
-    /// over QUIC.
+    /// Removes `/v1/command`, `/v1/query`, the paths below them, and `/v1/events`, so that HTTP
+    /// reaches the service only through its own routes. Clients with a certificate can still send
+    /// every command and query over QUIC.
     #[cfg(feature = "http")]
     pub fn without_generic_routes(self) -> Self {
         self.with(|plan| plan.http.calls.generic_routes = crate::http::GenericRoutes::Absent)
@@ -330,7 +332,16 @@ pub fn in_own_process<S: StateMachine>(
     node.with(|plan| plan.process = Some(process))
 }
 
-/// A node of `dev`. If an edit of the service changes earlier results, it only logs a warning.
+/// A node that reports this version of its program.
+pub fn with_program_version<S: StateMachine>(
+    node: NodeBuilder<S>,
+    version: &'static str,
+) -> NodeBuilder<S> {
+    node.with(|plan| plan.service.program_version = Some(version))
+}
+
+/// A node of `dev`. If an edit of the service changes earlier results, it only logs a warning. It
+/// also starts after the renaming of a method that its log does not contain.
 pub fn accepting_replays<S: StateMachine>(node: NodeBuilder<S>) -> NodeBuilder<S> {
     node.with(|plan| plan.accepts_replays = true)
 }

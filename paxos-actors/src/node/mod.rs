@@ -16,6 +16,7 @@ mod member;
 pub(crate) mod node_of;
 mod ordered_watch;
 pub(crate) mod plan;
+pub(crate) mod proxy;
 mod rejoin;
 mod renewal;
 pub(crate) mod replay;

@@ -4,10 +4,12 @@ use std::fmt;
 use std::ops::Deref;
 use std::time::Duration;
 
+use actix::{Actor, Addr};
 use paxos_core::StateMachine;
 use paxos_net::{ClientError, ClientOf};
 
 use super::handle::{NodeHandle, during_each_leadership};
+use super::proxy::ActorProxy;
 
 /// A handle to a node of the service `S` that runs in the background: see
 /// [`NodeBuilder::spawn_typed`](crate::NodeBuilder::spawn_typed). It also has the methods of
@@ -32,6 +34,15 @@ impl<S: StateMachine> NodeOf<S> {
     /// The client of this node: see [`NodeHandle::client`].
     pub fn client(&self) -> ClientOf<S> {
         self.client.clone()
+    }
+
+    /// Starts an [`ActorProxy`] with the client of this node. Its address takes the messages of the
+    /// actor, and yields a `Recipient` for each of them.
+    ///
+    /// # Panics
+    /// Outside of an actix `System`.
+    pub fn addr(&self) -> Addr<ActorProxy<S>> {
+        ActorProxy::new(self.client()).start()
     }
 
     /// See [`NodeHandle::with_timeout`]. The tasks of [`lead`](Self::lead) get that client too.

@@ -137,6 +137,7 @@ impl RunningNode {
             if accepts { OnChangedResults::Accept } else { OnChangedResults::Refuse };
         let for_graph = GraphConfig {
             on_changed_results,
+            checks_names: !plan.accepts_replays,
             service,
             database: plan.opener.clone().or_else(service.opener).map(folder),
             address: config.address()?.to_owned(),

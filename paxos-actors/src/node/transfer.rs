@@ -1,6 +1,7 @@
 //! Moves a state into a temporary database or out of one, without a node. Each such database has
 //! the default configuration, and lives below the folder `scratch`.
 
+use std::any::TypeId;
 use std::fs::{self, DirEntry, File};
 use std::io::{self, BufReader, ErrorKind, Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
@@ -18,6 +19,7 @@ use crate::database::{AnyDatabase, DiskStateMachine, OnDisk, applied_position_of
 use crate::legacy;
 use crate::log::staging::private_folder;
 use crate::log::{SNAPSHOTS, SnapshotContent};
+use crate::methods::names::MethodNames;
 use crate::runtime::clock::Clock;
 use crate::runtime::service::{AnyService, BoxedReplica};
 
@@ -122,12 +124,13 @@ pub(super) fn empty_replica(service: &AnyService, version: u32) -> io::Result<Bo
 ///
 /// # Errors
 /// If `Old` cannot decode the state, or if `convert` or the disk fails.
-pub fn convert_state<Old: StateMachine, D: DiskStateMachine<Reply = Old::Reply>>(
+pub fn convert_state<Old: StateMachine, D: DiskStateMachine>(
     cluster: ClusterId,
     state: Vec<u8>,
     convert: impl FnOnce(Old, &mut D) -> io::Result<()>,
     scratch: &Path,
 ) -> io::Result<PathBuf> {
+    check_replies::<Old, D>().map_err(io::Error::other)?;
     if D::ENCODING.is_compact() && !Old::ENCODING.is_compact() {
         let text = "the stored replies are self-describing: give the new service that `ENCODING`";
         return Err(io::Error::other(text));
@@ -139,6 +142,19 @@ pub fn convert_state<Old: StateMachine, D: DiskStateMachine<Reply = Old::Reply>>
     let mut replay = LogReplay::with_new_database(Box::new(replica), None, cluster, scratch)?;
     convert(old, database_of(&mut *replay.replica).typed()?)?;
     replay.save(scratch).map_err(io::Error::other)
+}
+
+/// Checks that the service `D` can read the stored replies of `Old`. Two actors have two types of
+/// replies, so their names must fit.
+fn check_replies<Old: StateMachine, D: DiskStateMachine>() -> Result<(), String> {
+    let is_described = !Old::ENCODING.is_compact() && !D::ENCODING.is_compact();
+    match Old::ACTOR.zip(D::ACTOR) {
+        _ if TypeId::of::<Old::Reply>() == TypeId::of::<D::Reply>() => Ok(()),
+        Some((old, new)) if is_described => {
+            MethodNames::of(old).lost_in(&MethodNames::of(new), new.removed).map_or(Ok(()), Err)
+        }
+        _ => Err("the stored replies stay: give both services the same type of replies".to_owned()),
+    }
 }
 
 /// Whether a data directory has a database, or the export of one.

@@ -1,8 +1,8 @@
 //! The measurements of a node, for its status, its findings, its metrics and its time limits.
 
 use std::collections::BTreeMap;
-use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -12,6 +12,7 @@ use paxos_net::HealthFinding;
 use paxos_net::internal::{CommandRate, PeerDetails, PeerRefusal};
 use tokio::time::Instant;
 
+use crate::methods::meter::CallMeter;
 use crate::runtime::catch_up::CatchUpMeter;
 use crate::runtime::lag::Lag;
 use crate::runtime::throughput::{CommitTimes, Throughput};
@@ -34,6 +35,7 @@ pub(crate) struct Gauges {
     gateway: Mutex<GatewayFigures>,
     waiting_requests: AtomicUsize,
     apply: Mutex<ApplyFigures>,
+    calls: Arc<CallMeter>,
     ingress: Mutex<IngressFigures>,
     import: Mutex<ImportFigures>,
     dropped: AtomicU64,
@@ -83,6 +85,8 @@ struct ApplyFigures {
     sessions: usize,
     restores: u64,
     hook_findings: Vec<HealthFinding>,
+    /// The values of the gauges of an actor.
+    of_service: Vec<f64>,
 }
 
 #[derive(Default)]
@@ -266,6 +270,18 @@ impl Gauges {
     }
 
     /// A fetched snapshot has replaced the state.
+    pub(crate) fn calls(&self) -> &Arc<CallMeter> {
+        &self.calls
+    }
+
+    pub(crate) fn set_of_service(&self, values: Vec<f64>) {
+        self.apply.lock().of_service = values;
+    }
+
+    pub(crate) fn of_service(&self) -> Vec<f64> {
+        self.apply.lock().of_service.clone()
+    }
+
     pub(crate) fn count_restore(&self) {
         self.apply.lock().restores += 1;
     }

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use actix::Recipient;
 use futures_util::FutureExt;
-use paxos_core::internal::{MembershipStatus, ServiceTypes, UpkeepInput};
+use paxos_core::internal::{ActorTable, MembershipStatus, ServiceTypes, UpkeepInput};
 use paxos_core::{
     Configurations, Envelope, Input, LearnerMessage, LocalMessage, Membership, Message, NodeId,
     RoleKind, Slot, Time, receivers,
@@ -84,6 +84,10 @@ pub(crate) struct RunSetup {
     pub(crate) allows_differences: bool,
     /// The types of the service, for clients.
     pub(crate) types: Option<ServiceTypes>,
+    pub(crate) actor: Option<&'static ActorTable>,
+    pub(crate) service_name: &'static str,
+    /// The version of the program, as its author numbers it.
+    pub(crate) program_version: Option<&'static str>,
     /// The version of the service that the node would offer without `hold_upgrade`.
     pub(crate) held_version: Option<u32>,
     pub(crate) started: Time,

@@ -78,7 +78,10 @@ pub(crate) fn of_node(
         creating_snapshot,
         http: router.gauges.http_url(),
         versions,
-        facts: NodeFacts { holds_upgrade: upkeep.holds_upgrade || holds_service },
+        facts: NodeFacts {
+            holds_upgrade: upkeep.holds_upgrade || holds_service,
+            program_version: setup.program_version.map(str::to_owned),
+        },
         refused_by: links.map(|links| links.refusals()).unwrap_or_default(),
         alarms: health::alarms(router),
         is_outvoted: upkeep.comparison.difference.is_some_and(|difference| difference.is_outvoted),

@@ -39,9 +39,18 @@ pub(crate) fn check_new_forms<S: StateMachine>(
     let Some(sample) = samples(CHECKED_LEVELS).into_iter().find(is_forgotten) else {
         return Ok(());
     };
+    let remedy = match S::ACTOR {
+        Some(_) => format!(
+            "Raise `version` above {version}, and write `since` on the new command or argument. A \
+             new field or variant within an argument needs a new argument or command."
+        ),
+        None => format!(
+            "For such commands, `introduced_in` must return a version above {version} and at most \
+             `VERSION`."
+        ),
+    };
     Err(format!(
-        "the recorded program cannot read the command {}, and would stop at it. For such commands, \
-         `introduced_in` must return a version above {version} and at most `VERSION`.",
+        "the recorded program cannot read the command {}, and would stop at it. {remedy}",
         shown(&sample.value)
     ))
 }

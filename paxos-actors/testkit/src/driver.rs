@@ -13,7 +13,8 @@ use paxos_core::{
     Rejection, SessionId, Slot, StateMachine, Time, Value,
 };
 
-use crate::finding::expect;
+use crate::error_check::ErrorCheck;
+use crate::finding::{Finding, expect};
 use crate::values::{self, restored};
 
 /// A replica, and the leader that writes its log. It lets a test choose the ballot and the stamp of
@@ -31,6 +32,9 @@ pub struct Driver<S> {
     pub leader: Ballot,
     /// The stamp of the next batch.
     pub stamp: Time,
+    errors: ErrorCheck,
+    /// What that check has found in the last slot.
+    pub(crate) finding: Option<Finding>,
 }
 
 impl<S: StateMachine> Default for Driver<S> {
@@ -74,6 +78,8 @@ impl<S: StateMachine> Driver<S> {
             events: Vec::new(),
             leader: Ballot { round: 0, node: NodeId(1), incarnation: 1 },
             stamp: Time(0),
+            errors: ErrorCheck::default(),
+            finding: None,
         }
     }
 
@@ -153,7 +159,9 @@ impl<S: StateMachine> Driver<S> {
     pub fn apply(&mut self, value: Value) -> Vec<Outcome> {
         let slot = self.replica.next();
         self.log.push((slot, value.clone()));
-        let applied = self.replica.apply(slot, &value).expect("the service decodes its commands");
+        let applied = self.errors.apply(&mut self.replica, &value);
+        let (applied, finding) = applied.expect("the service decodes its commands");
+        self.finding = finding;
         self.events.extend(applied.events);
         applied.outcomes
     }
@@ -235,7 +243,13 @@ impl<S: StateMachine> Driver<S> {
     #[track_caller]
     pub fn restored(&self) -> Self {
         let replica = expect(restored(&self.replica));
-        Driver { replica, log: self.log.clone(), events: self.events.clone(), ..*self }
+        Driver {
+            replica,
+            log: self.log.clone(),
+            events: self.events.clone(),
+            finding: None,
+            ..*self
+        }
     }
 
     /// Continues as a new cluster from a backup of the present state, with this argument for

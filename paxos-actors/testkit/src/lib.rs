@@ -8,32 +8,27 @@
 //! | [`cluster()`] | mistakes of clients and leader tasks under crashes, pauses and partitions |
 //!
 //! ```
-//! # use paxos_actors::{Context, Encoding, StateMachine};
-//! #[derive(Default, serde::Serialize, serde::Deserialize)]
+//! use paxos_actors::{actor, data};
+//!
+//! #[data]
+//! #[derive(Default)]
 //! struct Highest(u64);
 //!
-//! impl StateMachine for Highest {
-//!     const NAME: &'static str = "highest";
-//!     const ENCODING: Encoding = Encoding::SelfDescribing;
-//!     type Command = u64;
-//!     type Reply = ();
-//!     type Query = ();
-//!     type Answer = u64;
-//!
-//!     fn apply(&mut self, _: &mut Context<'_>, bid: u64) {
-//!         self.0 = self.0.max(bid);
-//!     }
-//!
-//!     fn query(&self, (): ()) -> u64 {
-//!         self.0
+//! #[actor(name = "highest")]
+//! impl Highest {
+//!     #[command]
+//!     fn bid(&mut self, amount: u64) {
+//!         self.0 = self.0.max(amount);
 //!     }
 //! }
 //!
+//! # fn main() {
 //! paxos_testkit::check::<Highest>()
-//!     .commands(|random, _| random.below(100))
+//!     .commands(|random, _| calls::Bid { amount: random.below(100) }.into())
 //!     .invariant(|highest| highest.0 < 100)
 //!     .seeds(0..20)
 //!     .run();
+//! # }
 //! ```
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
@@ -41,6 +36,7 @@ mod check;
 mod cluster;
 mod command_forms;
 mod driver;
+mod error_check;
 mod finding;
 mod hooks;
 mod invariant;

@@ -4,8 +4,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use paxos_core::internal::{Operation, Outcome};
-use paxos_core::{Encoding, IdempotencyKey, Rejection, SessionId, StateMachine, Time, TopicFilter};
+use paxos_core::internal::{ActorRequest, ActorResponse, Operation, Outcome, check_query_version};
+use paxos_core::{
+    ActorMessage, Encoding, IdempotencyKey, Rejection, SessionId, StateMachine, Time, Topic,
+    TopicFilter,
+};
 use serde::de::DeserializeOwned;
 
 use crate::driver::Driver;
@@ -69,6 +72,58 @@ impl<S: StateMachine> Local<S> {
     /// Replicated time.
     pub fn time(&self) -> Time {
         self.driver.replica.time()
+    }
+
+    /// Calls a method of the actor as the client `client/ada`, and returns its result.
+    ///
+    /// # Panics
+    /// If the call is denied or refused with a text. Also if a command in memory returns `Err`
+    /// after it has changed the state; with a state above 64 KiB, only some commands are checked.
+    #[track_caller]
+    pub fn send<M: ActorMessage<S>>(&mut self, message: M) -> M::Output {
+        self.send_as(CLIENT, message)
+    }
+
+    /// Like [`send`](Self::send), for the caller with this identity, such as `user/ada`.
+    #[track_caller]
+    pub fn send_as<M: ActorMessage<S>>(&mut self, identity: &str, message: M) -> M::Output {
+        accepted(self.try_send_as(identity, message))
+    }
+
+    /// Like [`send_as`](Self::send_as), for a call that may be denied.
+    ///
+    /// # Errors
+    /// [`DENIED`](crate::DENIED), the reason of a [`ServiceRefusal`](paxos_actors::ServiceRefusal),
+    /// or that the cluster does not run the version of the call.
+    #[track_caller]
+    pub fn try_send_as<M: ActorMessage<S>>(
+        &mut self,
+        identity: &str,
+        message: M,
+    ) -> Result<M::Output, String> {
+        let response = match message.into_request() {
+            ActorRequest::Command(command) => {
+                // A leader would keep it out of the log.
+                let needs = S::introduced_in(&command);
+                let runs = self.driver.version();
+                if needs > runs {
+                    return Err(Rejection::TooNew { needs, runs }.to_string());
+                }
+                ActorResponse::Command(self.try_execute_as(identity, command)?)
+            }
+            ActorRequest::Query(query) => {
+                check_query_version::<S>(&query, self.driver.version())
+                    .map_err(|why| why.to_string())?;
+                ActorResponse::Query(self.try_query_as(identity, query)?)
+            }
+        };
+        Ok(M::output_in(response).expect("each method answers with its own variant"))
+    }
+
+    /// Removes the events of one key of a topic so far, and returns them.
+    #[track_caller]
+    pub fn take_published<E: DeserializeOwned>(&mut self, topic: Topic<E>, key: &str) -> Vec<E> {
+        self.take_events(topic.filter(key).text())
     }
 
     /// Runs a command as the client `client/ada`.
@@ -260,7 +315,7 @@ impl<S: StateMachine> Local<S> {
         let known = self.driver.events.len();
         let outcomes = self.driver.operate(operations);
         check_events(&self.driver.events[known..])?;
-        Ok(outcomes)
+        self.driver.finding.take().map_or(Ok(outcomes), Err)
     }
 
     fn in_session(&mut self, identity: &str, command: Bytes) -> Operation {

@@ -5,7 +5,7 @@ use std::io;
 use std::path::Path;
 
 use bytes::Bytes;
-use paxos_actors::internal::LoggedCommand;
+use paxos_actors::internal::{LoggedCommand, MethodNames};
 use paxos_core::internal::{Commands, Outcome, Replica, payload};
 use paxos_core::{StateMachine, Value};
 use serde::{Deserialize, Serialize};
@@ -34,6 +34,9 @@ enum Line {
         /// Empty before release 0.5.0.
         #[serde(default)]
         forms: CommandForms,
+        /// Only for an actor.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        names: Option<MethodNames>,
     },
     /// `commands` is for people and reports.
     Slot {
@@ -55,7 +58,7 @@ struct RecordedReply {
 /// Checks that the data in a file of [`ServiceCheck::record`](crate::ServiceCheck::record) still
 /// means the same to the service `S`. Its types must fit, each command must give the recorded
 /// reply, and each recorded snapshot must restore the state that the commands give. A reply may
-/// have gained fields.
+/// have gained fields. An actor must still have all recorded names.
 ///
 /// The commands run in the recorded [version](paxos_core::Context::version), as they do while a
 /// cluster is upgraded.
@@ -111,8 +114,10 @@ pub(crate) fn write<'a, S: StateMachine>(
 ) -> io::Result<()> {
     let mut replica = empty_replica::<S>(S::VERSION);
     let forms = forms_of::<S>();
+    let names = S::ACTOR.map(MethodNames::of);
+    let service = S::NAME.into();
     let mut lines =
-        vec![Line::Start { format: FORMAT, service: S::NAME.into(), version: S::VERSION, forms }];
+        vec![Line::Start { format: FORMAT, service, version: S::VERSION, forms, names }];
     for (count, value) in (1..).zip(values) {
         let applied = replica.apply(replica.next(), value).map_err(io::Error::other)?;
         let recorded = |bytes: &Bytes| {
@@ -151,7 +156,7 @@ fn read(path: &Path) -> Result<Vec<Line>, String> {
 }
 
 fn start<S: StateMachine>(lines: &[Line]) -> Result<Replica<S>, String> {
-    let [Line::Start { service, version, .. }, .., Line::End] = lines else {
+    let [Line::Start { service, version, names, .. }, .., Line::End] = lines else {
         return Err("it is not a complete recording".to_owned());
     };
     if service != S::NAME || *version > S::VERSION {
@@ -160,6 +165,11 @@ fn start<S: StateMachine>(lines: &[Line]) -> Result<Replica<S>, String> {
             S::VERSION,
             S::NAME
         ));
+    }
+    if let Some((names, actor)) = names.as_ref().zip(S::ACTOR)
+        && let Some(lost) = names.lost_in(&MethodNames::of(actor), actor.removed)
+    {
+        return Err(lost);
     }
     Ok(empty_replica(*version))
 }

@@ -5,7 +5,9 @@
 
 mod borrowing;
 pub(crate) mod compact;
+pub(crate) mod enum_variant;
 mod guard;
+pub(crate) mod json;
 pub(crate) mod layout;
 pub mod marks;
 mod probe;

@@ -200,9 +200,13 @@ impl<'a> Context<'a> {
     /// Publishes an event to the watchers of a topic. If it cannot be encoded or exceeds the
     /// limits, they get the error.
     pub fn publish<E: Serialize>(&mut self, topic: &str, event: &E) {
+        self.publish_to(topic.to_owned(), event);
+    }
+
+    pub(crate) fn publish_to<E: Serialize>(&mut self, topic: String, event: &E) {
         let position = Position { slot: self.slot, index: self.events.len() as u32 + 1 };
         let bytes = Bytes::from(self.encoding.encode(event).unwrap_or_else(marks::failure));
-        self.events.push(Event { position, topic: topic.to_owned(), bytes });
+        self.events.push(Event { position, topic, bytes });
     }
 
     /// Adds the parts of a change to the hashes that nodes compare every second, together with the

@@ -2,6 +2,8 @@
 //! and the code that applies the log to it.
 
 pub(crate) mod access;
+pub(crate) mod actor_message;
+pub(crate) mod actor_table;
 pub mod batch;
 pub(crate) mod command_basis;
 pub(crate) mod context;
@@ -21,4 +23,5 @@ pub(crate) mod sessions;
 pub(crate) mod snapshot_schedule;
 pub(crate) mod state_machine;
 pub(crate) mod state_stream;
+pub(crate) mod topic;
 pub(crate) mod values;

@@ -59,9 +59,9 @@ pub enum Rejection {
     /// The bytes are not a valid command or query of the state machine.
     #[error("not a command of this service: check that client and nodes run the same version")]
     NotACommand,
-    /// The command belongs to a version of the service that the cluster does not run yet.
+    /// The command or query belongs to a version of the service that the cluster does not run yet.
     #[error(
-        "this command needs version {needs} of the service, and the cluster runs version {runs}: \
+        "this call needs version {needs} of the service, and the cluster runs version {runs}: \
          restart every node with the new program first, and without `hold_upgrade`"
     )]
     TooNew {

@@ -10,10 +10,12 @@ use crate::base::ids::{SessionId, Time};
 use crate::encoding::{Encoding, compact, marks, self_describing};
 use crate::legacy::migrated::StoredPart;
 use crate::service::access::{Access, AccessContext};
+use crate::service::actor_table::ActorTable;
 pub use crate::service::context::Context;
 use crate::service::default_methods;
 
-/// A replicated service: a deterministic state machine.
+/// A replicated service: a deterministic state machine. [`actor`](crate::actor) implements this
+/// trait from the methods of a type, which is the usual way.
 ///
 /// Every node calls it with the same commands in the same order. Its results must depend on the
 /// state, the context and the command only: no clock, no randomness, no iteration over a `HashMap`.
@@ -138,10 +140,10 @@ use crate::service::default_methods;
 /// ```
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not a service that a node can run",
-    note = "if it implements `SqlService`, write `OnDisk<SqlStore<{Self}>>`",
-    note = "if it implements `KvService`, write `OnDisk<KvStore<{Self}>>`",
+    note = "with `store = SqlStore` or `SqlService`, write `OnDisk<SqlStore<{Self}>>`",
+    note = "with `store = KvStore` or `KvService`, write `OnDisk<KvStore<{Self}>>`",
     note = "if it is a store or implements `DiskStateMachine`, write `OnDisk<{Self}>`",
-    note = "for a state in memory, implement `StateMachine`"
+    note = "for a state in memory, write `#[actor]` on its `impl`, or implement `StateMachine`"
 )]
 pub trait StateMachine: Default + Serialize + DeserializeOwned + Send + 'static {
     // Required items
@@ -335,6 +337,16 @@ pub trait StateMachine: Default + Serialize + DeserializeOwned + Send + 'static 
     }
 
     // Hidden items, which only the framework implements and calls
+
+    /// The methods of an actor; `None` for a service that implements this trait itself.
+    #[doc(hidden)]
+    const ACTOR: Option<&'static ActorTable> = None;
+
+    /// The values of the gauges of an actor. It is empty if its store has failed to read them.
+    #[doc(hidden)]
+    fn read_gauges(&self) -> Vec<f64> {
+        Vec::new()
+    }
 
     /// Runs a command. A replica calls this instead of `apply`, because a service with a database
     /// may have no reply: `None` if it has refused the command, or if the database has failed.

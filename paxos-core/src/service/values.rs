@@ -6,6 +6,7 @@
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use crate::encoding::json::to_json;
 use crate::encoding::survey::{ContentHash, Survey};
 use crate::encoding::{DEPTH_MAX, Encoding, EncodingError, compact, marks, self_describing};
 use crate::service::rejection::Rejection;
@@ -47,6 +48,27 @@ pub fn decode_request<S: StateMachine, T: Serialize + DeserializeOwned>(
             Rejection::Unreadable(marks::printable(error))
         }
     })
+}
+
+/// Refuses a query of an actor that this version of the service does not have yet.
+///
+/// # Errors
+/// [`Rejection::TooNew`].
+#[inline]
+pub fn check_query_version<S: StateMachine>(query: &S::Query, runs: u32) -> Result<(), Rejection> {
+    let needs = S::ACTOR.map_or(0, |actor| (actor.query_since)(query));
+    if needs > runs.max(1) { Err(Rejection::TooNew { needs, runs }) } else { Ok(()) }
+}
+
+/// What an idempotency key remembers of a message of an actor. It stays the same if a later program
+/// has further methods or arguments, and for any order within a `HashMap`.
+///
+/// # Errors
+/// If the command cannot be serialized.
+pub fn fingerprint_of(command: &impl Serialize) -> serde_json::Result<Vec<u8>> {
+    let mut json: serde_json::Value = to_json(command)?.parse()?;
+    json.sort_all_objects();
+    serde_json::to_vec(&json)
 }
 
 /// Decodes a reply or answer of `S`.

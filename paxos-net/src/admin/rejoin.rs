@@ -61,6 +61,7 @@ impl Client {
     /// # Errors
     /// See [`ClientError`]. Then make a new plan. If the change was made nevertheless, its life
     /// must stay unused: another process may have received it.
+    #[doc(hidden)]
     pub async fn rejoin(&self, plan: &RejoinPlan) -> Result<Life, ClientError> {
         let MembersReport { from, membership, .. } = &plan.members;
         let checked = MembershipRequest::checked(*from, membership.clone());

@@ -18,6 +18,7 @@ mod inquiry;
 mod key_limits;
 pub(crate) mod local;
 mod losses;
+pub(crate) mod messages;
 mod nodes;
 pub(crate) mod pace;
 pub(crate) mod peer_access;
@@ -359,6 +360,7 @@ impl Client {
     ///
     /// # Errors
     /// See [`ClientError`], and [`ClientError::certainly_not_applied`].
+    #[doc(hidden)]
     pub async fn execute(&self, command: Bytes) -> Result<Bytes, ClientError> {
         let _call = self.begin_call()?;
         let window = self.inner.windows.of_size(command.len());
@@ -421,6 +423,7 @@ impl Client {
     /// # Errors
     /// See [`ClientError`]. If the session was opened but the answer was lost, it expires by
     /// itself.
+    #[doc(hidden)]
     pub async fn open(&self) -> Result<SessionId, ClientError> {
         self.open_until(self.deadline()).await
     }
@@ -430,6 +433,7 @@ impl Client {
     ///
     /// # Errors
     /// See [`ClientError`].
+    #[doc(hidden)]
     pub async fn execute_in(
         &self,
         session: SessionId,
@@ -448,6 +452,7 @@ impl Client {
     /// # Errors
     /// See [`ClientError`]. After [`ClientError::KeyedOutcomeUnknown`], repeat the call. It is also
     /// the error if the cluster is busy, full or unavailable, because an earlier call may have run.
+    #[doc(hidden)]
     pub async fn execute_once(
         &self,
         key: IdempotencyKey,
@@ -469,6 +474,7 @@ impl Client {
     ///
     /// # Errors
     /// See [`ClientError`]. A query never has an effect.
+    #[doc(hidden)]
     pub async fn query(&self, query: Bytes, level: ReadLevel) -> Result<Read<Bytes>, ClientError> {
         let _call = self.begin_call()?;
         let read = match &self.basis {

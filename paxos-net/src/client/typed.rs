@@ -9,12 +9,12 @@ use paxos_core::{
 };
 use serde::Serialize;
 
+use super::calls::Boxed;
 use super::type_check::ClientTypes;
 use super::{Client, ClientError, Read, error_of_keyed_call, error_of_repeat};
 
 impl Client {
-    /// Checks that the cluster runs the service `S`. [`Client::execute_as`] and
-    /// [`Client::query_as`] do so too.
+    /// Checks that the cluster runs the service `S`.
     ///
     /// # Errors
     /// [`ClientError::OtherService`].
@@ -30,19 +30,24 @@ impl Client {
     ///
     /// # Errors
     /// See [`ClientError`].
+    #[doc(hidden)]
     pub async fn execute_as<S: StateMachine>(
         &self,
         command: &S::Command,
     ) -> Result<S::Reply, ClientError> {
         self.check_service::<S>()?;
         let client = self.with_types::<S>();
-        decode_reply::<S>(&send::<S, _, _, _>(command, |bytes| client.execute(bytes)).await?)
+        match send::<S, _, _, _>(command, |bytes| client.execute(bytes)).await {
+            Ok(reply) => decode_reply::<S>(&reply),
+            Err(error) => Err(self.unless_too_new(error, S::introduced_in(command)).await),
+        }
     }
 
     /// [`Client::execute_once`] with the types of a state machine.
     ///
     /// # Errors
     /// See [`Client::execute_once`].
+    #[doc(hidden)]
     pub async fn execute_once_as<S: StateMachine>(
         &self,
         key: IdempotencyKey,
@@ -68,6 +73,7 @@ impl Client {
     ///
     /// # Errors
     /// See [`ClientError`].
+    #[doc(hidden)]
     pub async fn query_as<S: StateMachine>(
         &self,
         query: &S::Query,
@@ -76,7 +82,13 @@ impl Client {
         self.check_service::<S>()?;
         let client = self.with_types::<S>();
         let Read { answer, source } =
-            send::<S, _, _, _>(query, |bytes| client.query(bytes, level)).await?;
+            match send::<S, _, _, _>(query, |bytes| client.query(bytes, level)).await {
+                Ok(read) => read,
+                Err(error) => {
+                    let needs = S::ACTOR.map_or(1, |actor| (actor.query_since)(query));
+                    return Err(self.unless_too_new(error, needs).await);
+                }
+            };
         let answer =
             decode_result::<S, _>(&answer).map_err(|error| undecodable("the answer", &error))?;
         Ok(Read { answer, source })
@@ -96,7 +108,7 @@ impl Client {
         let mut done = send::<S, _, _, _>(command, run).await;
         // The first attempt may have run in the compact encoding, before the cluster switched.
         if matches!(done, Err(ClientError::Rejected(Rejection::SequenceReused { .. })))
-            && !S::ENCODING.is_compact()
+            && may_repeat_as_compact::<S>()
             && let Ok(bytes) = encode_request::<S, _>(command, Encoding::Compact)
         {
             match run(bytes.into()).await {
@@ -105,6 +117,29 @@ impl Client {
             }
         }
         decode_reply::<S>(&done.map_err(|error| error_of_repeat(error, session, sequence))?)
+    }
+
+    /// An old program cannot tell a new call from garbage, and says that it is unreadable. The
+    /// caller should get the same "not yet" from every node.
+    fn unless_too_new(&self, error: ClientError, needs: u32) -> Boxed<'_, ClientError> {
+        Box::pin(async move {
+            let is_unknown = matches!(
+                error,
+                ClientError::Rejected(Rejection::NotACommand | Rejection::Unreadable(_))
+            );
+            if is_unknown
+                && needs > 1
+                && let Ok(report) = self.members().await
+            {
+                // The newest membership may not be in effect yet.
+                let runs = report.membership.service_version;
+                if runs < needs || (runs == needs && report.next < report.from) {
+                    let runs = runs.min(needs - 1);
+                    return ClientError::Rejected(Rejection::TooNew { needs, runs });
+                }
+            }
+            error
+        })
     }
 
     /// A client that sends compact bytes only to nodes whose types fit those of `S`.
@@ -128,7 +163,11 @@ pub async fn execute_keyed<S: StateMachine>(
 ) -> Result<(S::Reply, bool), ClientError> {
     client.check_service::<S>()?;
     let client = client.with_types::<S>();
-    let reply = send::<S, _, _, _>(command, |bytes| client.run_once(key.clone(), bytes)).await?;
+    let sent = send::<S, _, _, _>(command, |bytes| client.run_once(key.clone(), bytes)).await;
+    let reply = match sent {
+        Ok(reply) => reply,
+        Err(error) => return Err(client.unless_too_new(error, S::introduced_in(command)).await),
+    };
     let replayed = marks::replayed_in(&reply);
     Ok((decode_reply::<S>(replayed.as_ref().unwrap_or(&reply))?, replayed.is_some()))
 }
@@ -147,12 +186,20 @@ where
         let bytes = encode_request::<S, T>(request, encoding)
             .map_err(|error| ClientError::Configuration(error.to_string()))?;
         match call(bytes.into()).await {
-            Err(ClientError::Rejected(Rejection::NotACommand)) if !encoding.is_compact() => {
+            Err(ClientError::Rejected(Rejection::NotACommand))
+                if !encoding.is_compact() && may_repeat_as_compact::<S>() =>
+            {
                 encoding = Encoding::Compact
             }
             done => return done,
         }
     }
+}
+
+/// An actor may gain a method in any position, and the compact encoding has only positions. So it
+/// must have declared that it once had this encoding.
+fn may_repeat_as_compact<S: StateMachine>() -> bool {
+    !S::ENCODING.is_compact() && S::ACTOR.is_none_or(|actor| actor.was_compact)
 }
 
 fn decode_reply<S: StateMachine>(reply: &[u8]) -> Result<S::Reply, ClientError> {
@@ -162,7 +209,8 @@ fn decode_reply<S: StateMachine>(reply: &[u8]) -> Result<S::Reply, ClientError> 
     })
 }
 
-pub(super) fn undecodable(what: &str, error: &EncodingError) -> ClientError {
+/// The error for a reply, an answer or an event that cannot be decoded. `what` names it.
+pub fn undecodable(what: &str, error: &EncodingError) -> ClientError {
     if error.is_foreign() {
         ClientError::Undecodable(error.to_string())
     } else {

@@ -35,6 +35,8 @@ pub struct ClusterStatus {
     pub reason: Option<String>,
     /// The latest 40 leader changes that the nodes have recorded, in order of time.
     pub changes: Vec<ObservedChange>,
+    /// The version of the service that the cluster runs.
+    pub service_version: Option<u32>,
     /// The health, then the load: "2 of 3 up, node 2 leads, 1200 commands/s, latency 1.3 ms".
     pub headline: String,
     /// What is wrong, the most severe first.

@@ -82,6 +82,11 @@ impl Output {
         }
     }
 
+    /// Like [`Output::result`], for two texts that are JSON already.
+    pub(crate) fn json_result(&self, text: &str, object: &str) -> io::Result<()> {
+        write_line(&escape_json(if self.is_text() { text } else { object }))
+    }
+
     /// Like [`Output::result`], for the answer to a query. In JSON, the same object also has the
     /// source of the answer. Stderr gets the source if the answer may be old, or with `--verbose`.
     /// An empty text is not printed.
@@ -89,13 +94,18 @@ impl Output {
     /// # Errors
     /// If stdout cannot be written.
     pub fn answer(&self, text: &str, body: &impl Serialize, source: ReadSource) -> io::Result<()> {
-        if source.level == ReadLevel::Stale || self.verbose > 0 {
-            self.message(source);
-        }
+        self.mention(source);
         if self.is_text() && text.is_empty() {
             Ok(())
         } else {
             self.result(text, &WithSource { answer: body, source })
+        }
+    }
+
+    /// Writes the source of an answer to stderr, if that answer may be old, or with `--verbose`.
+    pub(crate) fn mention(&self, source: ReadSource) {
+        if source.level == ReadLevel::Stale || self.verbose > 0 {
+            self.message(source);
         }
     }
 

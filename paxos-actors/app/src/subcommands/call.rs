@@ -1,29 +1,35 @@
-//! `command` and `query`: call any service with the JSON form of its types.
+//! `command` and `query`: call a method of an actor, or any service with the JSON form of its types.
 
 use std::io::{self, Read as _};
 
 use clap::Args;
-use paxos_actors::http::BODY_MAX;
-use paxos_actors::internal::{parse_json, to_json};
-use paxos_core::internal::without_bom;
+use paxos_actors::http::{BODY_MAX, HttpError};
+use paxos_actors::internal::{MethodCall, parse_json, result_json, with_field};
+use paxos_core::internal::{
+    ActorMethod, ActorTable, MethodKind, fingerprint_of, to_json, without_bom,
+};
 use paxos_core::{IdempotencyKey, StateMachine};
-use paxos_net::ClientError;
 use paxos_net::internal::execute_keyed;
+use paxos_net::{ClientError, ReadSource};
 use serde::de::{self, DeserializeOwned, Deserializer, IgnoredAny, Visitor};
 use serde::{Serialize, forward_to_deserialize_any};
 
 use crate::cli::escape::escape_json;
 use crate::cli::exit::{Exit, Fault};
 use crate::cli::options::Common;
-use crate::cli::output::Output;
+use crate::cli::output::{Output, json};
 use crate::cli::read_option::ReadOption;
+use crate::subcommands::methods::{SelectedMethod, unknown_method};
 
 /// The arguments of `command`.
 #[derive(Args, Debug)]
 pub(crate) struct RunCommand {
     /// The command as JSON, or - to read it from stdin
-    #[arg(allow_negative_numbers = true)]
-    json: String,
+    #[arg(allow_negative_numbers = true, required = true)]
+    json: Option<String>,
+
+    #[command(flatten)]
+    method: SelectedMethod,
 
     /// Run the command once, even if it is repeated with this key; `keys show` says for how long
     #[arg(long, value_name = "KEY")]
@@ -39,6 +45,9 @@ pub(crate) struct RunQuery {
     /// The query as JSON, or - to read it from stdin
     #[arg(allow_negative_numbers = true, default_value = "null")]
     json: String,
+
+    #[command(flatten)]
+    method: SelectedMethod,
 
     #[command(flatten)]
     read: ReadOption,
@@ -57,6 +66,13 @@ struct Answered<A> {
     answer: A,
 }
 
+/// What the command line says about a call.
+enum CallInput {
+    Method(&'static ActorMethod, MethodCall),
+    /// The whole command or query.
+    Json(String),
+}
+
 /// Finds out whether a type is an enum, or an enum within options and newtypes.
 struct EnumProbe<'a>(&'a mut bool);
 
@@ -67,17 +83,27 @@ impl RunCommand {
         is_failure: impl Fn(&S::Reply) -> bool,
         output: &Output,
     ) -> anyhow::Result<Exit> {
-        let text = read(&self.json)?;
-        let command: S::Command = decode(&text, "command")?;
+        let word = self.json.as_deref().unwrap_or_default();
+        let input = CallInput::read(S::ACTOR, MethodKind::Command, &self.method, word)?;
+        let method = input.method();
+        let fingerprint = match (&self.idempotency_key, &input) {
+            (Some(_), CallInput::Json(text)) => normalized(text).ok(),
+            _ => None,
+        };
+        let command: S::Command = input.decode("command")?;
         let reply = self.common.with_client(async |client| match &self.idempotency_key {
             None => client.execute_as::<S>(&command).await.map_err(advise_key),
             Some(key) => {
-                let key = IdempotencyKey::new(key, normalized(&text)?.as_bytes());
+                let fingerprint = fingerprint.map_or_else(|| fingerprint_of(&command), Ok)?;
+                let key = IdempotencyKey::new(key, &fingerprint);
                 Ok(execute_keyed::<S>(client, key, &command).await.map_err(advise_repeat)?.0)
             }
         })?;
+        if let Some((actor, method)) = S::ACTOR.zip(method) {
+            return print_result(result_json(actor, method, &reply), None, output);
+        }
         let text = text_of(&reply, "the command ran, but its reply")?;
-        let has_failed = is_err::<S::Reply>(&text) || is_failure(&reply);
+        let has_failed = is_err::<S, _>(&reply, &text) || is_failure(&reply);
         output.result(text, &Replied { reply })?;
         Ok(if has_failed { Exit::CheckFailed } else { Exit::Done })
     }
@@ -85,13 +111,60 @@ impl RunCommand {
 
 impl RunQuery {
     pub(crate) fn run<S: StateMachine>(&self, output: &Output) -> anyhow::Result<Exit> {
-        let query: S::Query = decode(&read(&self.json)?, "query")?;
+        let input = CallInput::read(S::ACTOR, MethodKind::Query, &self.method, &self.json)?;
+        let method = input.method();
+        let query: S::Query = input.decode("query")?;
         let read = self.common.with_client(async |client| {
             Ok(client.query_as::<S>(&query, self.read.apply_to(client)?).await?)
         })?;
+        if let Some((actor, method)) = S::ACTOR.zip(method) {
+            return print_result(
+                result_json(actor, method, &read.answer),
+                Some(read.source),
+                output,
+            );
+        }
         let text = text_of(&read.answer, "the answer")?;
+        let has_failed = is_err::<S, _>(&read.answer, &text);
         output.answer(&text, &Answered { answer: read.answer }, read.source)?;
-        Ok(if is_err::<S::Answer>(&text) { Exit::CheckFailed } else { Exit::Done })
+        Ok(if has_failed { Exit::CheckFailed } else { Exit::Done })
+    }
+}
+
+impl CallInput {
+    /// `word` is the first word, unless that has selected a method.
+    fn read(
+        actor: Option<&ActorTable>,
+        kind: MethodKind,
+        selected: &SelectedMethod,
+        word: &str,
+    ) -> Result<Self, Fault> {
+        if let Some(actor) = actor {
+            if let Some((method, call)) = selected.call(actor, kind, read)? {
+                return Ok(CallInput::Method(method, call));
+            }
+            if word != "-" && !word.trim_start().starts_with(['{', '"']) {
+                return Err(unknown_method(actor, kind, word));
+            }
+            selected.refuse_further_words()?;
+        }
+        read(word).map(CallInput::Json)
+    }
+
+    fn method(&self) -> Option<&'static ActorMethod> {
+        match self {
+            CallInput::Method(method, _) => Some(method),
+            CallInput::Json(_) => None,
+        }
+    }
+
+    fn decode<T: DeserializeOwned>(self, what: &str) -> Result<T, Fault> {
+        match self {
+            CallInput::Method(_, call) => {
+                call.decode().map_err(|error| Fault::usage(error.to_string()))
+            }
+            CallInput::Json(text) => decode(&text, what),
+        }
     }
 }
 
@@ -130,8 +203,41 @@ impl<'de> Deserializer<'de> for EnumProbe<'_> {
     }
 }
 
+/// Prints the result of a method. With `-o json`, it has the form that it has over HTTP.
+fn print_result(
+    result: Result<String, HttpError>,
+    source: Option<ReadSource>,
+    output: &Output,
+) -> anyhow::Result<Exit> {
+    if let Some(source) = source {
+        output.mention(source);
+    }
+    let error = match result {
+        Ok(result) => {
+            output.json_result(&result, &with_field(json(&source)?, "result", &result))?;
+            return Ok(Exit::Done);
+        }
+        Err(error) => error,
+    };
+    match error.json_of_refusal() {
+        None => Err(Fault::new(Exit::Internal, error.to_string()).into()),
+        Some(_) if output.is_text() => {
+            Err(Fault::new(Exit::CheckFailed, format!("refused: {error}")).into())
+        }
+        Some(object) => {
+            output.json_result("", &object)?;
+            Ok(Exit::CheckFailed)
+        }
+    }
+}
+
+/// Whether a reply or an answer with this JSON is an error.
+fn is_err<S: StateMachine, T: DeserializeOwned + 'static>(result: &T, json: &str) -> bool {
+    S::ACTOR.map_or_else(|| is_variant_err::<T>(json), |actor| actor.is_error(result))
+}
+
 /// Whether this JSON of a `T` is the variant `Err`. A map with that key has the same JSON.
-fn is_err<T: DeserializeOwned>(json: &str) -> bool {
+fn is_variant_err<T: DeserializeOwned>(json: &str) -> bool {
     let mut is_enum = false;
     if json.starts_with(r#"{"Err":"#) {
         T::deserialize(EnumProbe(&mut is_enum)).ok();
@@ -189,10 +295,10 @@ fn decode<T: DeserializeOwned>(text: &str, what: &str) -> Result<T, Fault> {
 
 /// The same JSON, whatever its blanks and the order of its keys. The encoded command is not always
 /// the same: it may contain a `HashSet`.
-fn normalized(json: &str) -> serde_json::Result<String> {
+fn normalized(json: &str) -> serde_json::Result<Vec<u8>> {
     let mut value: serde_json::Value = json.parse()?;
     value.sort_all_objects();
-    Ok(value.to_string())
+    serde_json::to_vec(&value)
 }
 
 fn text_of(value: &impl Serialize, what: &str) -> Result<String, Fault> {
@@ -231,9 +337,12 @@ mod tests {
     #[test]
     fn only_the_variant_err_is_a_failure() {
         type Reply = Result<Result<u8, u8>, u8>;
-        assert!(is_err::<Reply>(r#"{"Err":1}"#) && is_err::<Option<Reply>>(r#"{"Err":1}"#));
-        assert!(!is_err::<Reply>(r#"{"Ok":{"Err":1}}"#));
-        assert!(!is_err::<std::collections::BTreeMap<String, u8>>(r#"{"Err":1}"#));
+        assert!(
+            is_variant_err::<Reply>(r#"{"Err":1}"#)
+                && is_variant_err::<Option<Reply>>(r#"{"Err":1}"#)
+        );
+        assert!(!is_variant_err::<Reply>(r#"{"Ok":{"Err":1}}"#));
+        assert!(!is_variant_err::<std::collections::BTreeMap<String, u8>>(r#"{"Err":1}"#));
     }
 
     #[test]

@@ -128,16 +128,6 @@ Examples:
   {app} dev --dir my-cluster --port 9001
   {app} dev --port 0 -o json";
 
-const COMMAND_EXAMPLES: &str = r#"Examples:
-  {app} command '{"Add":{"name":"ada"}}' --cluster dev/cluster.toml
-  {app} command '"Clear"' --idempotency-key clear-17
-  {app} command - < command.json"#;
-
-const QUERY_EXAMPLES: &str = r#"Examples:
-  {app} query '{"Get":{"name":"ada"}}' --cluster dev/cluster.toml
-  {app} query '"Count"' --read stale
-  {app} query -o json"#;
-
 const DROPS_EXAMPLES: &str = "\
 Examples:
   {app} drops list --identity admin
@@ -177,13 +167,11 @@ pub(crate) enum BuiltIn {
     /// If a command fails, they restart until the cluster has dropped it.
     #[command(after_help = DEV_EXAMPLES)]
     Dev(DevCommand),
-    /// Run a command of the service, and print its reply as JSON
+    /// Run a command of the service, and print its result as JSON
     ///
-    /// The exit code is 1 if the reply is an error of the service.
-    #[command(after_help = COMMAND_EXAMPLES)]
+    /// The exit code is 1 if the result is an error of the service.
     Command(RunCommand),
-    /// Run a query of the service, and print its answer as JSON
-    #[command(after_help = QUERY_EXAMPLES)]
+    /// Run a query of the service, and print its result as JSON
     Query(RunQuery),
     /// Create a new, empty cluster
     ///
@@ -232,7 +220,7 @@ pub(crate) enum BuiltIn {
     /// Show the leader, or transfer leadership to another node
     #[command(after_help = LEADER_EXAMPLES)]
     Leader(LeaderCommand),
-    /// Create, list and verify snapshots
+    /// Create, list and verify snapshots, or print the state
     #[command(after_help = SNAPSHOT_EXAMPLES)]
     Snapshot(SnapshotCommand),
     /// Copy the state of a running cluster to a folder or to stdout

@@ -18,6 +18,7 @@ pub mod lease;
 pub mod log;
 pub(crate) mod man_pages;
 pub mod members;
+pub(crate) mod methods;
 pub mod migrate;
 pub(crate) mod node_setup;
 mod quorums;

@@ -1,4 +1,4 @@
-//! `snapshot`: creates, lists and verifies snapshots.
+//! `snapshot`: creates, lists, verifies and shows snapshots.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -17,6 +17,7 @@ use crate::cli::exit::{Exit, Fault};
 use crate::cli::node_options::NodeOptions;
 use crate::cli::options::Common;
 use crate::cli::output::Output;
+use crate::subcommands::backup::show_state;
 
 const NOW_EXAMPLES: &str = "\
 Examples:
@@ -35,6 +36,12 @@ Examples:
   {app} snapshot verify --node 1
   {app} snapshot verify --node 2 --cluster my-cluster/cluster.toml
   {app} snapshot verify --node 3 --identity /etc/node-3 -o json";
+
+const SHOW_EXAMPLES: &str = "\
+Examples:
+  {app} snapshot show --identity admin
+  {app} snapshot show --cluster dev/cluster.toml --identity dev/admin
+  {app} snapshot show --identity admin -o json";
 
 /// The arguments of `snapshot`.
 #[derive(Args, Debug)]
@@ -68,6 +75,12 @@ enum Action {
     /// a database is not imported, so only its checksum is verified.
     #[command(after_help = VERIFY_EXAMPLES)]
     Verify(NodeOptions),
+    /// Print the state as JSON, with every acknowledged command; requires an administrator's
+    /// certificate
+    ///
+    /// The state must be in memory. This command needs as much memory as a node does.
+    #[command(after_help = SHOW_EXAMPLES)]
+    Show(Common),
 }
 
 #[derive(Debug, Serialize)]
@@ -92,6 +105,7 @@ impl SnapshotCommand {
     pub(crate) fn run<S: StateMachine>(&self, output: &Output) -> anyhow::Result<Exit> {
         match &self.action {
             Action::Now { node, common } => save_now(*node, common, output),
+            Action::Show(common) => show_state::<S>(common, output),
             Action::List(node) => list(node, output, false),
             Action::Verify(node) => {
                 let exit = list(node, output, true)?;

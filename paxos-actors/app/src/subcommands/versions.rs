@@ -13,15 +13,22 @@ pub fn long_version<S: StateMachine>(app: &str) -> &'static str {
     format!("{app} ({})", Versions::of_this_program(S::VERSION)).leak()
 }
 
-/// One line for each group of nodes with equal versions.
+/// One line for each group of nodes with equal versions, and one for the cluster.
 pub(crate) fn version_lines(status: &ClusterStatus) -> Vec<String> {
     let mut groups = BTreeMap::<String, Vec<NodeId>>::new();
     for node in &status.nodes {
         let Some(versions) = &node.versions else { continue };
         let hold = if node.facts.holds_upgrade { ", holds the upgrade" } else { "" };
-        groups.entry(format!("{versions}{hold}")).or_default().push(NodeId(node.node));
+        let text = match &node.facts.program_version {
+            Some(own) => format!("{} ({versions}){hold}", own.escape_debug()),
+            None => format!("{versions}{hold}"),
+        };
+        groups.entry(text).or_default().push(NodeId(node.node));
     }
-    groups.iter().map(|(versions, nodes)| format!("{}: {versions}", node_list(nodes))).collect()
+    let of_nodes =
+        groups.iter().map(|(versions, nodes)| format!("{}: {versions}", node_list(nodes)));
+    let runs = status.service_version;
+    of_nodes.chain(runs.map(|runs| format!("the cluster runs service version {runs}"))).collect()
 }
 
 /// The nodes with a lower protocol than another node, each with advice.

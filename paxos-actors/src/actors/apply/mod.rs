@@ -58,6 +58,9 @@ impl ApplyActor {
     ) -> Self {
         let mut node = ActorHost { store, router: router.clone(), new_timers: Vec::new() };
         applier.connect(&mut node);
+        if let Some(actor) = router.setup.actor {
+            router.gauges.calls().declare(actor);
+        }
         let mut actor =
             ApplyActor { node, applier, counted: 0, report_at: None, has_ended: false, router };
         actor.publish_backlog();
@@ -74,9 +77,8 @@ impl ApplyActor {
         if self.has_ended || self.router.stop.is_aborted() {
             return;
         }
-        if let Err(error) =
-            work(self, context).and_then(|()| self.applier.check_store(&mut self.node))
-        {
+        let worked = self.router.gauges.calls().clone().during(|| work(self, context));
+        if let Err(error) = worked.and_then(|()| self.applier.check_store(&mut self.node)) {
             self.has_ended = true;
             self.router.fail(error.into());
             return context.stop();
@@ -349,6 +351,7 @@ impl ApplyActor {
             let findings = hook_findings::of(actor.applier.parts().replica, actor.router.me);
             actor.router.gauges.set_hook_findings(findings);
             actor.monitored(|actor| {
+                actor.router.gauges.set_of_service(actor.applier.replica().read_gauges());
                 actor.applier.serve_watchers(&mut actor.node, Watches::revoked)
             })?;
             actor.maintain_store(context)

@@ -15,9 +15,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use paxos_core::internal;
 use paxos_core::internal::{
-    Applied, ChangedResults, CommandPlace, CommandVariants, DropHistory, Lineage, LogDigest,
-    OverdueTimer, Replica, ReplicaSummary, Restored, ResultTypes, ServiceTypes, SlotResult,
-    SnapshotEncoder, SnapshotSource, StateCopy, StateDigest, StateHash, Undecodable,
+    ActorTable, Applied, ChangedResults, CommandPlace, CommandVariants, DropHistory, Lineage,
+    LogDigest, OverdueTimer, Replica, ReplicaSummary, Restored, ResultTypes, ServiceTypes,
+    SlotResult, SnapshotEncoder, SnapshotSource, StateCopy, StateDigest, StateHash, Undecodable,
     decode_request, marks, service_of_snapshot,
 };
 use paxos_core::{
@@ -43,6 +43,9 @@ type Restoration = Result<BoxedReplica, RestoreError>;
 pub(crate) struct AnyService {
     pub(crate) name: &'static str,
     pub(crate) version: u32,
+    pub(crate) actor: Option<&'static ActorTable>,
+    /// The version of the program, as its author numbers it.
+    pub(crate) program_version: Option<&'static str>,
     pub(crate) types: fn() -> ServiceTypes,
     pub(crate) family: fn() -> u64,
     pub(crate) program_hash: fn() -> u64,
@@ -61,6 +64,8 @@ impl AnyService {
         AnyService {
             name: S::NAME,
             version: S::VERSION,
+            actor: S::ACTOR,
+            program_version: S::ACTOR.and_then(|actor| actor.program_version),
             types: Replica::<Timed<S>>::types,
             family: Replica::<Timed<S>>::family,
             program_hash: Replica::<Timed<S>>::program_hash,
@@ -206,6 +211,8 @@ pub trait AnyReplica: Any + Send {
     /// False for bytes that are no query: their caller gets another error.
     fn denies_query(&self, identity: &str, query: &[u8]) -> bool;
     fn allows_watch(&self, identity: &str, topics: &TopicFilter) -> bool;
+    /// It is empty after a panic.
+    fn read_gauges(&self) -> Vec<f64>;
     fn verify_encoding(&self) -> Result<(), RestoreError>;
     fn snapshot(&self) -> Bytes;
     fn into_snapshot(self: Box<Self>) -> Bytes;
@@ -369,6 +376,10 @@ impl<S: StateMachine> AnyReplica for Replica<S> {
 
     fn allows_watch(&self, identity: &str, topics: &TopicFilter) -> bool {
         panics::catch(|| Replica::allows_watch(self, identity, topics)).unwrap_or(false)
+    }
+
+    fn read_gauges(&self) -> Vec<f64> {
+        panics::catch(|| self.machine().read_gauges()).unwrap_or_default()
     }
 
     fn verify_encoding(&self) -> Result<(), RestoreError> {

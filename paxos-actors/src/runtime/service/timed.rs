@@ -3,14 +3,16 @@
 use std::any::type_name;
 use std::time::Duration;
 
-use paxos_core::{AccessContext, Context, SessionId, StateMachine, Time, forward_state_machine};
-use serde::de::value::Error as Stopped;
-use serde::de::{DeserializeOwned, Deserializer, Error, Visitor};
-use serde::{Deserialize, Serialize, forward_to_deserialize_any};
+use paxos_core::internal::MethodKind;
+use paxos_core::{
+    Access, AccessContext, Context, SessionId, StateMachine, Time, forward_state_machine,
+};
+use serde::{Deserialize, Serialize};
 
 use super::current_call::ServiceCall;
 use super::panics;
 use crate::database::Database;
+use crate::methods::meter::{CallOutcome, MeteredCall};
 use crate::runtime::system::coarse_time;
 
 /// The name of this module in the log and in `RUST_LOG`.
@@ -29,14 +31,15 @@ pub struct Timed<S: StateMachine>(S);
 impl<S: StateMachine> StateMachine for Timed<S> {
     forward_state_machine! {
         self.0: S,
-        except try_apply, try_query_for, allows_command,
+        except try_apply, try_query_for, allows, allows_command,
         next_deadline, on_timer, on_session_end, on_leader_change, on_upgrade
     }
 
     fn try_apply(&mut self, context: &mut Context<'_>, command: S::Command) -> Option<S::Reply> {
-        let head = Head::of(&command);
-        let name = || format!("command {}", head.name());
+        let call = MeteredCall::begin(MethodKind::Command, &command);
+        let name = || format!("command {}", name_of::<S::Command>(&call));
         let reply = measured(|| self.0.try_apply(context, command), name);
+        call.end(CallOutcome::of::<S, _>(reply.as_ref()));
         self.note_failure();
         reply
     }
@@ -47,14 +50,26 @@ impl<S: StateMachine> StateMachine for Timed<S> {
         now: Time,
         query: S::Query,
     ) -> Option<S::Answer> {
-        let head = Head::of(&query);
-        measured(|| self.0.try_query_for(caller, now, query), || format!("query {}", head.name()))
+        let call = MeteredCall::begin(MethodKind::Query, &query);
+        let name = || format!("query {}", name_of::<S::Query>(&call));
+        let answer = measured(|| self.0.try_query_for(caller, now, query), name);
+        call.end(CallOutcome::of::<S, _>(answer.as_ref()));
+        answer
+    }
+
+    fn allows(&self, caller: AccessContext<'_>, access: Access<'_, S::Command, S::Query>) -> bool {
+        let is_allowed = self.0.allows(caller, access);
+        if !is_allowed && let Access::Query(query) = access {
+            MeteredCall::begin(MethodKind::Query, query).end(CallOutcome::Denied);
+        }
+        is_allowed
     }
 
     fn allows_command(&mut self, context: &Context<'_>, command: &S::Command) -> bool {
         panics::begin(ServiceCall::Command(context.index));
         let is_allowed = self.0.allows_command(context, command);
         if !is_allowed {
+            MeteredCall::begin(MethodKind::Command, command).end(CallOutcome::Denied);
             self.note_failure();
         }
         is_allowed
@@ -114,79 +129,10 @@ fn measured<T>(run: impl FnOnce() -> T, name: impl FnOnce() -> String) -> T {
     done
 }
 
-/// The first encoded bytes of a command or query. If it is an enum, they identify the variant. They
-/// are copied in advance, because the value is consumed by the call.
-struct Head<T> {
-    bytes: [u8; 5],
-    of: std::marker::PhantomData<T>,
-}
-
-impl<T: Serialize + DeserializeOwned> Head<T> {
-    fn of(value: &T) -> Self {
-        let mut bytes = [0; 5];
-        // Encoding fails when the buffer is full, which leaves the first bytes in it.
-        postcard::to_slice(value, &mut bytes).ok();
-        Head { bytes, of: std::marker::PhantomData }
-    }
-
-    /// The name of the type, and of the variant if there is one.
-    fn name(&self) -> String {
-        let mut variants: &[&str] = &[];
-        T::deserialize(Variants(&mut variants)).err();
-        let index = postcard::take_from_bytes::<u32>(&self.bytes).map(|(index, _)| index as usize);
-        let variant = index.ok().and_then(|index| variants.get(index));
-        match variant {
-            Some(variant) => format!("{}::{variant}", type_name::<T>()),
-            None => type_name::<T>().to_owned(),
-        }
-    }
-}
-
-/// A deserializer that only records the names of an enum's variants.
-struct Variants<'a>(&'a mut &'static [&'static str]);
-
-impl<'de> Deserializer<'de> for Variants<'_> {
-    type Error = Stopped;
-
-    fn deserialize_any<V: Visitor<'de>>(self, _: V) -> Result<V::Value, Stopped> {
-        Err(Stopped::custom("not an enum"))
-    }
-
-    fn deserialize_enum<V: Visitor<'de>>(
-        self,
-        _: &'static str,
-        variants: &'static [&'static str],
-        _: V,
-    ) -> Result<V::Value, Stopped> {
-        *self.0 = variants;
-        Err(Stopped::custom("the names are enough"))
-    }
-
-    forward_to_deserialize_any! {
-        bool i8 i16 i32 i64 i128 u8 u16 u32 u64 u128 f32 f64 char str string bytes byte_buf option
-        unit unit_struct newtype_struct seq tuple tuple_struct map struct identifier ignored_any
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[derive(Serialize, Deserialize)]
-    enum Command {
-        Reset,
-        Add(u64),
-        Rename { from: String, to: String },
-    }
-
-    #[test]
-    fn a_command_is_named_by_its_type_and_variant() {
-        let rename = Command::Rename { from: "a long name".to_owned(), to: String::new() };
-        let commands = [Command::Reset, Command::Add(u64::MAX), rename];
-        let names = commands.map(|command| Head::of(&command).name());
-        for (name, variant) in names.iter().zip(["Reset", "Add", "Rename"]) {
-            assert!(name.ends_with(&format!("::Command::{variant}")), "{name}");
-        }
-        assert_eq!(Head::of(&7u64).name(), "u64");
+/// The name of the type `T`, and of the variant if there is one.
+fn name_of<T>(call: &MeteredCall) -> String {
+    match call.variant {
+        Some(variant) => format!("{}::{}", type_name::<T>(), variant.name),
+        None => type_name::<T>().to_owned(),
     }
 }

@@ -9,6 +9,7 @@ use super::crashes::check_crashes;
 use super::script::{Action, Script};
 use super::timer::PendingTimer;
 use crate::driver::empty_replica;
+use crate::error_check::ErrorCheck;
 use crate::finding::{Finding, FindingKind};
 use crate::hooks::check_hooks;
 use crate::invariant::{Condition, check_invariants};
@@ -145,8 +146,10 @@ fn perform<S: StateMachine>(
         Action::Snapshot => {}
         Action::Apply(value) => {
             let timer = PendingTimer::before(value, replica)?;
-            let applied = replica.apply(replica.next(), value);
-            let applied = applied.map_err(|error| values::unreadable("A command", error))?;
+            let applied = ErrorCheck::default().apply(replica, value);
+            let (applied, finding) =
+                applied.map_err(|error| values::unreadable("A command", error))?;
+            finding.map_or(Ok(()), Err)?;
             for outcome in &applied.outcomes {
                 if let Outcome::Replied(reply) = outcome {
                     parts.push(part(

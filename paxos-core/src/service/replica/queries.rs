@@ -9,13 +9,14 @@ use crate::service::access::{Access, AccessContext};
 use crate::service::events::TopicFilter;
 use crate::service::rejection::Rejection;
 use crate::service::state_machine::StateMachine;
-use crate::service::values::{decode_request, encode_answer};
+use crate::service::values::{check_query_version, decode_request, encode_answer};
 
 impl<S: StateMachine> Replica<S> {
     /// Answers an encoded query, for a caller with an empty identity.
     ///
     /// # Errors
     /// [`Rejection::NotACommand`] or [`Rejection::Unreadable`] if the bytes are not a valid query.
+    /// [`Rejection::TooNew`] if the cluster does not run its version yet.
     pub fn query(&self, bytes: &[u8]) -> Result<Bytes, Rejection> {
         self.query_at(self.time(), bytes)
     }
@@ -36,10 +37,11 @@ impl<S: StateMachine> Replica<S> {
         if let Some(answer) = self.answer_key_lookup(identity, bytes) {
             return Ok(answer);
         }
-        // No other program reads a query, so the version of the cluster does not matter.
+        // No other program reads a query, so its encoding need not wait for the cluster.
         self.accepted_encodings().check(bytes, u32::MAX)?;
         let caller = self.caller(identity);
         let query = decode_request::<S, _>(bytes)?;
+        check_query_version::<S>(&query, caller.version)?;
         if !self.machine.allows(caller, Access::Query(&query)) {
             return Ok(marks::denial().into());
         }

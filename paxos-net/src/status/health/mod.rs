@@ -61,6 +61,8 @@ impl ClusterHealth {
             health.reports.insert(node, answers.map(|answers| answers.report));
         }
         health.status = ClusterStatus::new(&health.reports, addresses);
+        health.status.service_version =
+            health.members.as_ref().map(|members| members.membership.service_version);
         let nodes = health.reports.keys().filter(|node| !health.is_removed(**node));
         let of_nodes = nodes.flat_map(|node| health.findings_of(*node));
         health.findings = of_nodes.collect();

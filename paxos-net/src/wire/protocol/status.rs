@@ -173,6 +173,8 @@ pub struct NodeStatus {
 pub struct NodeFacts {
     /// Whether its settings keep the cluster from switching to the version of its program.
     pub holds_upgrade: bool,
+    /// The version of its program, as its author numbers it.
+    pub program_version: Option<String>,
 }
 
 /// How many commands a node applies, and how long they take.
@@ -285,7 +287,7 @@ impl fmt::Display for Versions {
         let Versions { program, protocol, data_format, service, .. } = self;
         write!(
             f,
-            "program {}, protocol {protocol}, data format {data_format}, service version {service}",
+            "framework {}, protocol {protocol}, data format {data_format}, service version {service}",
             program.escape_debug()
         )
     }

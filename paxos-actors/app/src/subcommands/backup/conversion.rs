@@ -23,7 +23,7 @@ pub(crate) struct StateConversion {
 }
 
 impl StateConversion {
-    pub(crate) fn new<Old: StateMachine, D: DiskStateMachine<Reply = Old::Reply>>(
+    pub(crate) fn new<Old: StateMachine, D: DiskStateMachine>(
         convert: impl Fn(Old, &mut D) -> io::Result<()> + 'static,
     ) -> Self {
         let read = move |source: RestoreSource,

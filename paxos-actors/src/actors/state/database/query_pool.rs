@@ -160,9 +160,11 @@ impl Drop for QueryPool {
 
 impl SharedQueries {
     fn work(&self) {
-        while let Some(job) = self.next_job() {
-            self.run(&job);
-        }
+        self.router.gauges.calls().during(|| {
+            while let Some(job) = self.next_job() {
+                self.run(&job);
+            }
+        });
     }
 
     fn next_job(&self) -> Option<QueryJob> {
@@ -206,7 +208,7 @@ impl SharedQueries {
         job: &QueryJob,
         context: &mut QueryContext,
     ) -> io::Result<Result<Bytes, Refused>> {
-        // No other program reads a query, so the version of the cluster does not matter.
+        // No other program reads a query, so its encoding need not wait for the cluster.
         if let Err(rejection) = job.state.encodings.check(&job.query, u32::MAX) {
             return Ok(Err(Refused::Rejected(rejection)));
         }
