@@ -13,7 +13,7 @@ use paxos_actors::client::{ClientError, Read, ReadLevel};
 use crate::machine::member_lists::{WHOLE_LIST, list_name};
 use crate::machine::message::Line;
 use crate::machine::room::{Digest, PAGE_MESSAGES_MAX, RoomPage, Span};
-use crate::machine::{Answer, ChatCommand, ChatError, ChatService, MessageIds, Query, RoomSummary};
+use crate::machine::{ChatError, ChatService, MessageIds, RoomSummary, calls};
 
 impl Line {
     /// A line with the current time of this machine.
@@ -37,7 +37,7 @@ pub async fn say(
     room: &str,
     lines: Vec<Line>,
 ) -> Result<Result<MessageIds, ChatError>, ClientError> {
-    client.execute_as::<ChatService>(&ChatCommand::Say { room: room.to_owned(), lines }).await
+    client.typed::<ChatService>()?.send(calls::Say { room: room.to_owned(), lines }).await
 }
 
 /// Reads messages of a room.
@@ -52,11 +52,8 @@ pub async fn history(
 ) -> Result<Read<RoomPage>, ClientError> {
     // A node of the previous release ends a page before a gap if the limit is exactly a full page.
     let limit = if limit == PAGE_MESSAGES_MAX as u64 { u64::MAX } else { limit };
-    let query = Query::History { room: room.to_owned(), span, limit };
-    match client.query_as::<ChatService>(&query, level).await? {
-        Read { answer: Answer::History(answer), source } => Ok(Read { answer, source }),
-        _ => Err(unexpected_answer()),
-    }
+    let query = calls::History { room: room.to_owned(), span, limit };
+    client.typed::<ChatService>()?.fetch(query, level).await
 }
 
 /// Reads the list of rooms.
@@ -67,10 +64,7 @@ pub async fn rooms(
     client: &Client,
     level: ReadLevel,
 ) -> Result<Read<Vec<RoomSummary>>, ClientError> {
-    match client.query_as::<ChatService>(&Query::Rooms, level).await? {
-        Read { answer: Answer::Rooms(answer), source } => Ok(Read { answer, source }),
-        _ => Err(unexpected_answer()),
-    }
+    client.typed::<ChatService>()?.fetch(calls::Rooms, level).await
 }
 
 /// Reads the identities of the members of a room. There are none unless the room is private.
@@ -96,13 +90,6 @@ pub async fn digest(
     upto: u64,
     level: ReadLevel,
 ) -> Result<Read<Digest>, ClientError> {
-    let query = Query::Digest { room: room.to_owned(), upto };
-    match client.query_as::<ChatService>(&query, level).await? {
-        Read { answer: Answer::Digest(answer), source } => Ok(Read { answer, source }),
-        _ => Err(unexpected_answer()),
-    }
-}
-
-fn unexpected_answer() -> ClientError {
-    ClientError::Undecodable("the answer does not match the query".to_owned())
+    let query = calls::Digest { room: room.to_owned(), upto };
+    client.typed::<ChatService>()?.fetch(query, level).await
 }

@@ -4,8 +4,8 @@
 //! | to | use |
 //! |---|---|
 //! | run or wrap the service | [`ChatService`] |
-//! | post, and manage rooms | [`ChatCommand`], [`Line`] and [`ChatError`] |
-//! | read a room | [`Query`], [`Span`], [`Answer`] and [`RoomPage`] |
+//! | post, and manage rooms | [`calls`], [`Line`] and [`ChatError`] |
+//! | read a room | [`calls::History`], [`Span`] and [`RoomPage`] |
 //! | receive new messages | [`topic_filters`] and [`ChatEvent`] |
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
@@ -18,5 +18,5 @@ pub mod machine;
 pub use machine::message::{ChatMessage, Line};
 pub use machine::room::{RoomPage, Span};
 pub use machine::{
-    Answer, ChatCommand, ChatError, ChatEvent, ChatService, MessageIds, Query, topic_filters,
+    Answer, ChatCommand, ChatError, ChatEvent, ChatService, MessageIds, Query, calls, topic_filters,
 };

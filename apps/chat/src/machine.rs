@@ -18,7 +18,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use paxos_actors::client::TopicFilter;
 use paxos_actors::service::migrated::StoredPart;
-use paxos_actors::{Access, AccessContext, Context, Encoding, NodeId, StateMachine, Time};
+use paxos_actors::{AccessContext, Context, NodeId, Topic, actor, data};
 use serde::{Deserialize, Serialize, Serializer};
 use thiserror::Error;
 
@@ -29,6 +29,9 @@ use crate::machine::members::MemberList;
 use crate::machine::message::{ChatMessage, Line, TEXT_MAX};
 use crate::machine::room::{Digest, Room, RoomPage, Span};
 
+pub use self::{
+    ChatServiceAnswer as Answer, ChatServiceCommand as ChatCommand, ChatServiceQuery as Query,
+};
 pub use crate::machine::limits::{
     AUTHOR_MAX, LINES_MAX, NAME_MAX, PRIVATE_ROOMS_MAX, ROOMS_MAX, ROOMS_PER_CREATOR_MAX,
 };
@@ -39,8 +42,8 @@ const NO_MESSAGES: MessageIds = MessageIds { first: 1, last: 0 };
 
 /// The chat service. Since version 3, a room can be private, and a new room begins above the ids
 /// of all forgotten rooms. Since version 4, the name of a private room stays closed after the room
-/// has ended. A service that contains this one must forward [`StateMachine::allows`] and
-/// [`StateMachine::query_for`], or no room is private.
+/// has ended. A service that contains this one must forward `allows` and `query_for`, or no room is
+/// private.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(from = "StoredChat<'static>")]
 pub struct ChatService {
@@ -53,63 +56,9 @@ pub struct ChatService {
     closed: BTreeSet<String>,
 }
 
-/// A command that changes the rooms.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
-pub enum ChatCommand {
-    /// Adds messages to a room: all of them, with consecutive ids, or none.
-    Say {
-        /// The name of the room.
-        room: String,
-        /// The messages, in order.
-        lines: Vec<Line>,
-    },
-    /// Adds a message that a node has received over HTTP. If the caller has a certificate, the
-    /// author has the name in the certificate.
-    SayByHttp {
-        /// The name of the room.
-        room: String,
-        /// The name that the person has chosen.
-        name: String,
-        /// The node.
-        node: NodeId,
-        /// The message.
-        line: Line,
-    },
-    /// Deletes a room with its messages. The reply has their ids; `first` exceeds `last` if there
-    /// were none. A new room of this name continues with higher ids. A private room keeps its
-    /// members. Since version 2.
-    Delete {
-        /// The name of the room.
-        room: String,
-    },
-    /// Adds a member to a private room. If the name is free, it first creates a private room with
-    /// the caller as a member. It is denied for a public room. Only an admin can use the name of a
-    /// deleted room. Since version 3.
-    ///
-    /// The reply has no ids. [`ChatError::AuthorName`] means that `member` is no identity,
-    /// [`ChatError::Count`] that the room has [`MEMBERS_MAX`](crate::machine::members::MEMBERS_MAX)
-    /// members, and [`ChatError::TooMany`] that [`PRIVATE_ROOMS_MAX`] or [`ROOMS_PER_CREATOR_MAX`]
-    /// is reached.
-    Invite {
-        /// The name of the room.
-        room: String,
-        /// An identity, such as `client/ada`.
-        member: String,
-    },
-    /// Removes a member from a private room. Only an admin can remove the last one, which deletes
-    /// the room, and closes its name until an admin invites again. The reply has the ids of the
-    /// deleted messages. Since version 3.
-    Remove {
-        /// The name of the room.
-        room: String,
-        /// An identity, such as `client/ada`.
-        member: String,
-    },
-}
-
 /// The ids of the messages that a command added.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[data]
+#[derive(Copy, Eq)]
 pub struct MessageIds {
     /// The id of the first message.
     pub first: u64,
@@ -117,45 +66,9 @@ pub struct MessageIds {
     pub last: u64,
 }
 
-/// A query about rooms.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Query {
-    /// Messages of a room; the answer is [`Answer::History`], with an empty page if the room does
-    /// not exist.
-    History {
-        /// The room.
-        room: String,
-        /// Which messages.
-        span: Span,
-        /// Maximum number of messages. With [`Span::After`] and exactly 500, a page ends before ids
-        /// that a restore has skipped, and the next page reports them as deleted.
-        /// [`crate::client::history`] avoids that.
-        limit: u64,
-    },
-    /// All rooms that the caller may read, ordered by name; the answer is [`Answer::Rooms`].
-    Rooms,
-    /// The hash of all messages of a room up to a given one; the answer is [`Answer::Digest`].
-    Digest {
-        /// The room.
-        room: String,
-        /// The id of the last message.
-        upto: u64,
-    },
-}
-
-/// The answer to a [`Query`].
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Answer {
-    /// Messages of a room.
-    History(RoomPage),
-    /// All rooms.
-    Rooms(Vec<RoomSummary>),
-    /// A hash of messages.
-    Digest(Digest),
-}
-
 /// A summary of a room.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[data]
+#[derive(Eq)]
 pub struct RoomSummary {
     /// Its name.
     pub room: String,
@@ -168,14 +81,16 @@ pub struct RoomSummary {
 }
 
 /// An event for the watchers of a room.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[data]
+#[derive(Eq)]
 pub enum ChatEvent {
     /// A message was added.
     Said(ChatMessage),
 }
 
 /// Why a command was rejected. It changed nothing.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Error)]
+#[data]
+#[derive(Eq, Error)]
 pub enum ChatError {
     /// The name of the room is empty or too long.
     #[error("the name of a room must have 1 to {NAME_MAX} bytes, not {bytes}")]
@@ -246,75 +161,143 @@ fn private_topic_prefix(room: &str) -> String {
     topic(room) + " "
 }
 
-impl StateMachine for ChatService {
-    const NAME: &'static str = "chat";
-    const ENCODING: Encoding = Encoding::Compact;
-    const VERSION: u32 = 4;
+// Clusters and clients of earlier releases have these bytes, so the order of the methods and of
+// their arguments is the protocol. The rules need no version, because earlier versions have no
+// private rooms and no closed names.
+#[actor(
+    name = "chat",
+    version = 4,
+    allow = true,
+    encoding = Compact,
+    reply = Result<MessageIds, ChatError>
+)]
+impl ChatService {
+    /// The new messages of each room. [`topic_filters`] selects those of one.
+    #[topic(allow = self.may_watch(caller, key))]
+    pub const SAID: Topic<ChatEvent> = Topic::new(TOPIC_PREFIX);
+
+    #[hook]
     const STREAMS_SNAPSHOTS: bool = true;
-    type Command = ChatCommand;
-    type Reply = Result<MessageIds, ChatError>;
-    type Query = Query;
-    type Answer = Answer;
 
-    fn introduced_in(command: &ChatCommand) -> u32 {
-        match command {
-            ChatCommand::Say { .. } | ChatCommand::SayByHttp { .. } => 1,
-            ChatCommand::Delete { .. } => 2,
-            ChatCommand::Invite { .. } | ChatCommand::Remove { .. } => 3,
-        }
+    /// Adds messages to a room: all of them, with consecutive ids, or none.
+    #[command(allow = self.may_say(caller, room))]
+    fn say(
+        &mut self,
+        context: &mut Context,
+        room: String,
+        lines: Vec<Line>,
+    ) -> Result<MessageIds, ChatError> {
+        self.append(context, &room, ChatMessage::author_of(context.identity), lines)
     }
 
-    fn allows(&self, caller: AccessContext<'_>, access: Access<'_, ChatCommand, Query>) -> bool {
-        self.rule(caller, access)
+    /// Adds a message that a node has received over HTTP. If the caller has a certificate, the
+    /// author has the name in the certificate.
+    #[command(allow = self.may_say(caller, room))]
+    fn say_by_http(
+        &mut self,
+        context: &mut Context,
+        room: String,
+        /// The name that the person has chosen.
+        name: String,
+        node: NodeId,
+        line: Line,
+    ) -> Result<MessageIds, ChatError> {
+        let author = ChatMessage::http_author(context.identity, &name, node);
+        self.append(context, &room, &author.ok_or(ChatError::AuthorName)?, vec![line])
     }
 
-    fn apply(&mut self, context: &mut Context<'_>, command: ChatCommand) -> Self::Reply {
-        match command {
-            ChatCommand::Say { room, lines } => {
-                self.say(context, &room, ChatMessage::author_of(context.identity), lines)
+    /// Deletes a room with its messages, and returns their ids.
+    ///
+    /// `first` exceeds `last` if there were none. A new room of this name continues with higher
+    /// ids. A private room keeps its members.
+    #[command(since = 2, allow = self.admits(caller, room))]
+    fn delete(&mut self, room: String) -> Result<MessageIds, ChatError> {
+        self.clear(&room)
+    }
+
+    /// Adds a member to a private room.
+    ///
+    /// If the name is free, it first creates a private room with the caller as a member. It is
+    /// denied for a public room. Only an admin can use the name of a deleted room.
+    ///
+    /// The result has no ids. `AuthorName` means that `member` is no identity, `Count` that the
+    /// room is full, and `TooMany` that there are too many private rooms, in all or of this caller.
+    #[command(since = 3, allow = self.may_invite(caller, room))]
+    fn invite(
+        &mut self,
+        context: &Context,
+        room: String,
+        /// An identity, such as `client/ada`.
+        member: String,
+    ) -> Result<MessageIds, ChatError> {
+        self.add_member(context, &room, member)
+    }
+
+    /// Removes a member from a private room.
+    ///
+    /// Only an admin can remove the last one, which deletes the room, and closes its name until an
+    /// admin invites again. The result has the ids of the deleted messages.
+    #[command(since = 3, allow = self.may_remove(caller, room, member))]
+    fn remove(
+        &mut self,
+        context: &Context,
+        room: String,
+        /// An identity, such as `client/ada`.
+        member: String,
+    ) -> Result<MessageIds, ChatError> {
+        self.remove_member(context, &room, &member)
+    }
+
+    /// Returns messages of a room. The page is empty if the room does not exist.
+    #[query(allow = self.may_read(caller, room))]
+    fn history(
+        &self,
+        room: String,
+        span: Span,
+        /// Maximum number of messages. With `After` and exactly 500, a page ends before ids that a
+        /// restore has skipped, and the next page reports them as deleted.
+        limit: u64,
+    ) -> RoomPage {
+        let list = listed_room(&room).and_then(|room| self.members.get(room)).map(as_room);
+        let room = list.as_ref().or(self.rooms.get(&room));
+        let page = room.map(|room| room.page(span, limit));
+        page.unwrap_or(RoomPage { first: 1, last: 0, messages: Vec::new() })
+    }
+
+    /// Returns all rooms that the caller may read, ordered by name.
+    #[query]
+    fn rooms(&self, caller: &AccessContext) -> Vec<RoomSummary> {
+        // A private room exists also without messages.
+        let mut names: BTreeSet<_> = self.existing().map(|(name, _)| name).collect();
+        for (name, list) in &self.members {
+            if list.admits(*caller) {
+                names.insert(name);
+            } else {
+                names.remove(name);
             }
-            ChatCommand::SayByHttp { room, name, node, line } => {
-                let author = ChatMessage::http_author(context.identity, &name, node);
-                self.say(context, &room, &author.ok_or(ChatError::AuthorName)?, vec![line])
-            }
-            ChatCommand::Delete { room } => self.delete(&room),
-            ChatCommand::Invite { room, member } => self.invite(context, &room, member),
-            ChatCommand::Remove { room, member } => self.remove(context, &room, &member),
         }
+        let empty = Room::default();
+        let summary = |name: &String| {
+            let room = self.rooms.get(name).unwrap_or(&empty);
+            let said_at = room.newest().map_or(0, |newest| newest.said_at);
+            RoomSummary { room: name.clone(), first: room.first(), last: room.last(), said_at }
+        };
+        names.into_iter().map(summary).collect()
     }
 
-    fn query(&self, query: Query) -> Answer {
-        self.answer(None, query)
+    /// Returns the hash of all messages of a room up to the id `upto`.
+    #[query(allow = self.may_read(caller, room))]
+    fn digest(&self, room: String, upto: u64) -> Digest {
+        let digest = self.rooms.get(&room).map(|room| room.digest(upto));
+        digest.unwrap_or_else(|| Room::default().digest(upto))
     }
 
-    fn query_for(&self, caller: AccessContext<'_>, _: Time, query: Query) -> Answer {
-        self.answer(Some(caller), query)
-    }
-
+    #[hook]
     fn migrate(part: StoredPart, bytes: &[u8]) -> Option<Vec<u8>> {
         legacy::migrate(part, bytes)
     }
-}
 
-impl ChatService {
-    pub(crate) fn answer(&self, caller: Option<AccessContext<'_>>, query: Query) -> Answer {
-        match query {
-            Query::History { room, span, limit } => {
-                let list = listed_room(&room).and_then(|room| self.members.get(room)).map(as_room);
-                let room = list.as_ref().or(self.rooms.get(&room));
-                let page = room.map(|room| room.page(span, limit));
-                let empty = RoomPage { first: 1, last: 0, messages: Vec::new() };
-                Answer::History(page.unwrap_or(empty))
-            }
-            Query::Rooms => Answer::Rooms(self.summaries(caller)),
-            Query::Digest { room, upto } => {
-                let digest = self.rooms.get(&room).map(|room| room.digest(upto));
-                Answer::Digest(digest.unwrap_or_else(|| Room::default().digest(upto)))
-            }
-        }
-    }
-
-    fn say(
+    fn append(
         &mut self,
         context: &mut Context<'_>,
         name: &str,
@@ -346,7 +329,7 @@ impl ChatService {
     }
 
     /// Deletes the messages of a room. The empty room keeps its last id until it is forgotten.
-    fn delete(&mut self, name: &str) -> Result<MessageIds, ChatError> {
+    fn clear(&mut self, name: &str) -> Result<MessageIds, ChatError> {
         check_name(name)?;
         let Some(room) = self.rooms.get_mut(name) else {
             return Ok(NO_MESSAGES);
@@ -368,7 +351,7 @@ impl ChatService {
     /// No forgotten room has had a higher id than this, whichever version has forgotten it.
     ///
     /// Invariant: `DELETED_ROOMS_MAX - 1` rooms have a last id at least as high as that of every
-    /// forgotten room. [`ChatService::delete`] forgets only the lowest of `DELETED_ROOMS_MAX` or
+    /// forgotten room. [`ChatService::clear`] forgets only the lowest of `DELETED_ROOMS_MAX` or
     /// more, and the last id of a room never falls. So the bound needs no state of its own.
     fn forgotten_id_bound(&self) -> u64 {
         if self.rooms.len() < DELETED_ROOMS_MAX {
@@ -380,25 +363,6 @@ impl ChatService {
 
     fn existing(&self) -> impl Iterator<Item = (&String, &Room)> {
         self.rooms.iter().filter(|(_, room)| !room.is_deleted())
-    }
-
-    /// The rooms that the caller may read. A private room exists also without messages.
-    fn summaries(&self, caller: Option<AccessContext<'_>>) -> Vec<RoomSummary> {
-        let mut names: BTreeSet<_> = self.existing().map(|(name, _)| name).collect();
-        for (name, list) in &self.members {
-            if caller.is_some_and(|caller| list.admits(caller)) {
-                names.insert(name);
-            } else {
-                names.remove(name);
-            }
-        }
-        let empty = Room::default();
-        let summary = |name: &String| {
-            let room = self.rooms.get(name).unwrap_or(&empty);
-            let said_at = room.newest().map_or(0, |newest| newest.said_at);
-            RoomSummary { room: name.clone(), first: room.first(), last: room.last(), said_at }
-        };
-        names.into_iter().map(summary).collect()
     }
 }
 

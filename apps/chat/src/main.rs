@@ -66,11 +66,7 @@ enum Command {
 }
 
 fn program() -> Program<ChatService> {
-    Program::new()
-        .named("chat", env!("CARGO_PKG_VERSION"))
-        .preset(preset())
-        .routes(routes::ROUTES)
-        .node(|node| node.event_type::<chat::machine::ChatEvent>(""))
+    Program::new().named("chat", env!("CARGO_PKG_VERSION")).preset(preset()).routes(routes::ROUTES)
 }
 
 fn main() -> ExitCode {

@@ -7,7 +7,8 @@ use actix_web::web::{Path, ServiceConfig, delete, get, post};
 use paxos_actors::Client;
 use paxos_actors::client::{ClientError, ReadLevel, Watched, Watcher};
 use paxos_actors::http::{
-    Arguments, HttpCaller, HttpError, ReadParameter, Routes, ServerEvent, answer, answer_from,
+    Arguments, HttpCaller, HttpCallerOf, HttpError, ReadParameter, Routes, ServerEvent, answer,
+    answer_from,
 };
 use paxos_actors::service::Slot;
 use serde::{Deserialize, Serialize};
@@ -20,7 +21,7 @@ use chat::machine::members::{check_invited, parse_member};
 use chat::machine::message::Line;
 use chat::machine::room::{PAGE_MESSAGES_MAX, Span};
 use chat::machine::{ChatError, ChatEvent, check_name};
-use chat::{ChatCommand, ChatService};
+use chat::{ChatService, calls};
 
 use crate::commands::delete::DeletedRoom;
 use crate::commands::membership::{RoomMember, RoomMembers, explain};
@@ -133,11 +134,11 @@ async fn list(
     responses((status = 200, body = DeletedRoom))
 )]
 async fn remove(
-    caller: HttpCaller,
+    caller: HttpCallerOf<ChatService>,
     room: Path<String>,
     _: Arguments<NoArguments>,
 ) -> Result<HttpResponse, HttpError> {
-    let ids = caller.execute::<ChatService>(&ChatCommand::Delete { room: room.clone() }).await?;
+    let ids = caller.send(calls::Delete { room: room.clone() }).await?;
     let ids = ids.map_err(|error| HttpError::invalid(error.to_string()))?;
     Ok(answer(DeletedRoom::new(&room, ids)))
 }
@@ -219,7 +220,7 @@ async fn change_member(
     responses((status = 200, body = Numbered))
 )]
 async fn say(
-    caller: HttpCaller,
+    caller: HttpCallerOf<ChatService>,
     room: Path<String>,
     body: Arguments<Say>,
 ) -> Result<HttpResponse, HttpError> {
@@ -227,8 +228,8 @@ async fn say(
     let room = room.into_inner();
     let node = caller.node();
     let line = Line::now(text);
-    let command = ChatCommand::SayByHttp { room: room.clone(), name, node, line };
-    match caller.execute::<ChatService>(&command).await? {
+    let command = calls::SayByHttp { room: room.clone(), name, node, line };
+    match caller.send(command).await? {
         Ok(said) => Ok(answer(Numbered { room: &room, seq: said.last })),
         Err(error @ ChatError::TooMany) => Err(HttpError::rejected(&error)),
         Err(error) => Err(HttpError::invalid(error.to_string())),

@@ -9,10 +9,14 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 
 use paxos_actors::service::migrated::StoredPart;
-use paxos_actors::{Context, Encoding, StateMachine};
+use paxos_actors::{Context, Topic, actor, data};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
+pub use self::{
+    CounterServiceAnswer as Answer, CounterServiceCommand as CounterCommand,
+    CounterServiceQuery as Query,
+};
 use crate::legacy;
 
 /// Maximum length of a counter name, in bytes.
@@ -21,11 +25,10 @@ pub const NAME_MAX: usize = 256;
 /// Maximum number of counters. Together with [`NAME_MAX`] it limits the size of the state.
 pub(crate) const COUNTERS_MAX: usize = 1_000_000;
 
-/// Maximum number of counters in one answer to [`Query::List`].
+/// Maximum number of counters in one answer to [`calls::List`].
 pub const PAGE_MAX: usize = 1_000;
 
-/// The service: named counters. A counter that does not exist yet has the value 0. Each change
-/// publishes one event: its topic is the counter's name, its content the new value.
+/// The service: named counters. A counter that does not exist yet has the value 0.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 // Snapshots contain this name.
 #[serde(rename = "Counters")]
@@ -33,63 +36,9 @@ pub struct CounterService {
     values: BTreeMap<String, u64>,
 }
 
-/// A command that changes a counter. The reply is the new value.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
-pub enum CounterCommand {
-    /// Adds to a counter.
-    Incr {
-        /// The counter.
-        name: String,
-        /// The amount to add.
-        by: u64,
-    },
-    /// Sets a counter.
-    Set {
-        /// The counter.
-        name: String,
-        /// The new value.
-        value: u64,
-        /// If given, the command applies only while the counter has this value.
-        if_value: Option<u64>,
-    },
-    /// Deletes a counter, which then has the value 0 like every other name. The reply is its last
-    /// value. Since version 2.
-    Delete {
-        /// The counter.
-        name: String,
-        /// If given, the command applies only while the counter has this value.
-        if_value: Option<u64>,
-    },
-}
-
-/// A query about counters.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Query {
-    /// The value of one counter; the answer is [`Answer::Value`].
-    Get {
-        /// The counter.
-        name: String,
-    },
-    /// Up to [`PAGE_MAX`] counters, ordered by name; the answer is [`Answer::Page`], which is empty
-    /// after the last counter.
-    List {
-        /// If given, only counters with greater names.
-        after: Option<String>,
-    },
-}
-
-/// The answer to a [`Query`].
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Answer {
-    /// The value of a counter.
-    Value(u64),
-    /// Names and values of counters.
-    Page(Vec<(String, u64)>),
-}
-
 /// Why a command was rejected. It changed nothing.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Error)]
+#[data]
+#[derive(Eq, Error)]
 pub enum CounterError {
     /// The counter does not have the expected value.
     #[error("the value is {present}, not the expected one")]
@@ -107,6 +56,7 @@ pub enum CounterError {
     },
     /// The name is invalid.
     #[error(transparent)]
+    #[status(400)]
     Name(#[from] CounterNameError),
     /// A million counters exist already.
     #[error("the limit of {COUNTERS_MAX} counters is reached: use an existing one, or delete one")]
@@ -114,7 +64,8 @@ pub enum CounterError {
 }
 
 /// Why a counter name is invalid.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Error)]
+#[data]
+#[derive(Eq, Error)]
 pub enum CounterNameError {
     /// The name is empty or too long.
     #[error("a counter name must have 1 to {NAME_MAX} bytes, not {bytes}")]
@@ -141,67 +92,92 @@ pub fn check_name(name: &str) -> Result<(), CounterNameError> {
     Ok(())
 }
 
-impl StateMachine for CounterService {
-    const NAME: &'static str = "counter";
-    const ENCODING: Encoding = Encoding::Compact;
-    const VERSION: u32 = 2;
+// Clusters and clients of earlier releases have these bytes, so the order of the methods and of
+// their arguments is the protocol.
+#[actor(name = "counter", version = 2, allow = true, encoding = Compact, reply = Result<u64, CounterError>)]
+impl CounterService {
+    /// The new value after each change. The key is the name of the counter.
+    #[topic]
+    pub const CHANGED: Topic<u64> = Topic::new("");
+
+    #[hook]
     const STREAMS_SNAPSHOTS: bool = true;
-    type Command = CounterCommand;
-    type Reply = Result<u64, CounterError>;
-    type Query = Query;
-    type Answer = Answer;
 
-    fn introduced_in(command: &CounterCommand) -> u32 {
-        if matches!(command, CounterCommand::Delete { .. }) { 2 } else { 1 }
+    /// Adds to a counter, and returns its new value.
+    #[command]
+    fn incr(&mut self, context: &mut Context, name: String, by: u64) -> Result<u64, CounterError> {
+        let present = self.value(&name);
+        let sum = present.checked_add(by).ok_or(CounterError::Overflow { present, by })?;
+        self.store(context, name, sum)
     }
 
-    fn apply(&mut self, context: &mut Context<'_>, command: CounterCommand) -> Self::Reply {
-        match command {
-            CounterCommand::Incr { name, by } => {
-                let present = self.value(&name);
-                let sum = present.checked_add(by).ok_or(CounterError::Overflow { present, by })?;
-                self.store(context, name, sum)
-            }
-            CounterCommand::Set { name, value, if_value } => {
-                self.value_if(&name, if_value)?;
-                self.store(context, name, value)
-            }
-            CounterCommand::Delete { name, if_value } => self.delete(context, &name, if_value),
+    /// Sets a counter, and returns its new value.
+    #[command]
+    fn set(
+        &mut self,
+        context: &mut Context,
+        name: String,
+        value: u64,
+        /// If given, the command applies only while the counter has this value.
+        if_value: Option<u64>,
+    ) -> Result<u64, CounterError> {
+        self.value_if(&name, if_value)?;
+        self.store(context, name, value)
+    }
+
+    /// Deletes a counter, and returns its last value. It then has the value 0.
+    #[command(since = 2)]
+    fn delete(
+        &mut self,
+        context: &mut Context,
+        name: String,
+        /// If given, the command applies only while the counter has this value.
+        if_value: Option<u64>,
+    ) -> Result<u64, CounterError> {
+        check_name(&name)?;
+        let present = self.value_if(&name, if_value)?;
+        self.values.remove(&name);
+        if present != 0 {
+            Self::CHANGED.publish(context, &name, &0);
         }
+        Ok(present)
     }
 
-    fn query(&self, query: Query) -> Answer {
-        match query {
-            Query::Get { name } => Answer::Value(self.value(&name)),
-            Query::List { after } => Answer::Page(self.page(after.as_deref())),
-        }
+    /// Returns the value of a counter.
+    #[query(answer = Value)]
+    fn get(&self, name: String) -> u64 {
+        self.value(&name)
     }
 
+    /// Returns the names and values of up to 1,000 counters, ordered by name.
+    #[query(answer = Page)]
+    fn list(
+        &self,
+        /// If given, only counters with greater names.
+        after: Option<String>,
+    ) -> Vec<(String, u64)> {
+        let from = after.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
+        self.values
+            .range::<str, _>((from, Bound::Unbounded))
+            .take(PAGE_MAX)
+            .map(|(name, value)| (name.clone(), *value))
+            .collect()
+    }
+
+    /// The number of counters.
+    #[gauge]
+    fn counters(&self) -> usize {
+        self.values.len()
+    }
+
+    #[hook]
     fn migrate(part: StoredPart, bytes: &[u8]) -> Option<Vec<u8>> {
         legacy::migrate(part, bytes)
     }
-}
 
-impl CounterService {
     /// The value of a counter.
     pub fn value(&self, name: &str) -> u64 {
         self.values.get(name).copied().unwrap_or(0)
-    }
-
-    /// Removes a counter, and returns its last value.
-    fn delete(
-        &mut self,
-        context: &mut Context<'_>,
-        name: &str,
-        if_value: Option<u64>,
-    ) -> Result<u64, CounterError> {
-        check_name(name)?;
-        let present = self.value_if(name, if_value)?;
-        self.values.remove(name);
-        if present != 0 {
-            context.publish(name, &0u64);
-        }
-        Ok(present)
     }
 
     fn value_if(&self, name: &str, expected: Option<u64>) -> Result<u64, CounterError> {
@@ -221,7 +197,7 @@ impl CounterService {
         check_name(&name)?;
         if let Some(stored) = self.values.get_mut(&name) {
             if std::mem::replace(stored, value) != value {
-                context.publish(&name, &value);
+                Self::CHANGED.publish(context, &name, &value);
             }
             return Ok(value);
         }
@@ -229,18 +205,9 @@ impl CounterService {
             return Err(CounterError::TooMany);
         }
         if value != 0 {
-            context.publish(&name, &value);
+            Self::CHANGED.publish(context, &name, &value);
         }
         self.values.insert(name, value);
         Ok(value)
-    }
-
-    fn page(&self, after: Option<&str>) -> Vec<(String, u64)> {
-        let from = after.map_or(Bound::Unbounded, Bound::Excluded);
-        self.values
-            .range::<str, _>((from, Bound::Unbounded))
-            .take(PAGE_MAX)
-            .map(|(name, value)| (name.clone(), *value))
-            .collect()
     }
 }

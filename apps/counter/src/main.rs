@@ -49,10 +49,7 @@ enum Command {
 }
 
 fn program() -> Program<CounterService> {
-    Program::new()
-        .named("counter", env!("CARGO_PKG_VERSION"))
-        .routes(routes::ROUTES)
-        .node(|node| node.event_type::<u64>(""))
+    Program::new().named("counter", env!("CARGO_PKG_VERSION")).routes(routes::ROUTES)
 }
 
 fn main() -> ExitCode {

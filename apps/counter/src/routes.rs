@@ -3,17 +3,16 @@
 use actix_web::HttpResponse;
 use actix_web::web::{Path, ServiceConfig, delete, get, post, put};
 use load::demo::is_node_of_demo;
-use paxos_actors::ClientOf;
-use paxos_actors::client::{Read, ReadLevel, TopicFilter};
+use paxos_actors::client::{Read, ReadLevel};
 use paxos_actors::http::{Arguments, HttpCallerOf, HttpError, Routes, answer, answer_from};
+use paxos_actors::{ActorMessage, ClientOf};
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, OpenApi, ToSchema};
 
 use counter::machine::{NAME_MAX, PAGE_MAX, check_name};
-use counter::{Answer, CounterCommand, CounterError, CounterService};
+use counter::{CounterError, CounterService, calls};
 
 use crate::commands::demo;
-use crate::commands::get::read;
 use crate::commands::named::NamedCounter;
 
 /// The paths and their description.
@@ -113,7 +112,7 @@ async fn incr(
     name: Path<String>,
     body: Arguments<Incr>,
 ) -> Result<HttpResponse, HttpError> {
-    change(&caller, &name, CounterCommand::Incr { name: name.clone(), by: body.by }).await
+    change(&caller, &name, calls::Incr { name: name.clone(), by: body.by }).await
 }
 
 /// Sets a counter.
@@ -131,7 +130,7 @@ async fn set(
     body: Arguments<Set>,
 ) -> Result<HttpResponse, HttpError> {
     let Set { value, if_value } = body.into_inner();
-    change(&caller, &name, CounterCommand::Set { name: name.clone(), value, if_value }).await
+    change(&caller, &name, calls::Set { name: name.clone(), value, if_value }).await
 }
 
 /// Deletes a counter. The answer has its last value.
@@ -147,20 +146,20 @@ async fn remove(
     name: Path<String>,
     arguments: Arguments<Remove>,
 ) -> Result<HttpResponse, HttpError> {
-    let command = CounterCommand::Delete { name: name.clone(), if_value: arguments.if_value };
+    let command = calls::Delete { name: name.clone(), if_value: arguments.if_value };
     change(&caller, &name, command).await
 }
 
 async fn change(
     caller: &HttpCallerOf<CounterService>,
     name: &str,
-    command: CounterCommand,
+    command: impl ActorMessage<CounterService, Output = Result<u64, CounterError>>,
 ) -> Result<HttpResponse, HttpError> {
     if name == demo::COUNTER && is_node_of_demo() {
         let why = "the demo checks at its end that only its own clients have changed this counter";
         return Err(HttpError::rejected(&format!("{why}: choose another name")));
     }
-    match caller.execute(&command).await? {
+    match caller.send(command).await? {
         Ok(value) => Ok(answer(NamedCounter { name, value })),
         Err(error @ CounterError::Name(_)) => Err(HttpError::invalid(error.to_string())),
         Err(error) => Err(HttpError::rejected(&error)),
@@ -184,7 +183,7 @@ async fn show(
     check_name(&name).map_err(|error| HttpError::invalid(error.to_string()))?;
     let level = query.read;
     if !query.follow {
-        let read = read(caller.client(), &name, level).await?;
+        let read = caller.fetch(calls::Get { name: name.clone() }, level).await?;
         let answer = NamedCounter { name: &name, value: read.answer };
         let source = read.source;
         return Ok(answer_from(source, answer));
@@ -193,9 +192,9 @@ async fn show(
     struct Value {
         value: u64,
     }
-    let topic = TopicFilter::Exact(name.clone());
+    let topic = CounterService::CHANGED.filter(&name);
     let current = async move |client: &ClientOf<CounterService>| {
-        let value = read(client, &name, level).await?;
+        let value = client.fetch(calls::Get { name: name.clone() }, level).await?;
         Ok(value.with(Value { value: value.answer }))
     };
     caller.follow(topic, current, |value| Value { value })
@@ -216,12 +215,13 @@ async fn list(
     let prefix = query.prefix.as_deref().unwrap_or_default();
     let after = query.after.clone().max(last_name_before(prefix));
     let limit = query.limit.unwrap_or(PAGE_MAX).min(PAGE_MAX);
-    let Read { answer: mut page, source } = read_page(&caller, after, query.read).await?;
+    let Read { answer: mut page, source } = caller.fetch(calls::List { after }, query.read).await?;
     if page.len() == limit
         && limit == PAGE_MAX
         && let Some((last, _)) = page.last()
     {
-        page.extend(read_page(&caller, Some(last.clone()), query.read).await?.answer);
+        let next = calls::List { after: Some(last.clone()) };
+        page.extend(caller.fetch(next, query.read).await?.answer);
     }
     page.retain(|(name, _)| name.starts_with(prefix));
     let more = page.len() > limit;
@@ -239,15 +239,4 @@ fn last_name_before(prefix: &str) -> Option<String> {
         name.extend([char::MAX; NAME_MAX / 4]);
     }
     Some(name)
-}
-
-async fn read_page(
-    caller: &HttpCallerOf<CounterService>,
-    after: Option<String>,
-    level: ReadLevel,
-) -> Result<Read<Vec<(String, u64)>>, HttpError> {
-    match caller.read(&counter::Query::List { after }, level).await? {
-        Read { answer: Answer::Page(answer), source } => Ok(Read { answer, source }),
-        _ => Err(HttpError::invalid("no list")),
-    }
 }

@@ -1,6 +1,6 @@
 //! `delete`: removes a room with its messages.
 
-use chat::{ChatCommand, ChatService, MessageIds};
+use chat::{ChatService, MessageIds, calls};
 use clap::Args;
 use paxos_app::exit::{Exit, Fault};
 use paxos_app::options::Common;
@@ -55,10 +55,10 @@ impl DeleteRoom {
     /// Client errors.
     pub fn run(&self, output: &Output) -> anyhow::Result<Exit> {
         let room = &self.room;
-        let command = ChatCommand::Delete { room: self.room.clone() };
+        let command = calls::Delete { room: self.room.clone() };
         let ids = self
             .common
-            .with_client(async |client| Ok(client.execute_as::<ChatService>(&command).await?))?
+            .with_client(async |client| Ok(client.typed::<ChatService>()?.send(command).await?))?
             .map_err(|error| Fault::new(Exit::CheckFailed, error.to_string()))?;
         let deleted = DeletedRoom::new(room, ids);
         let text = if deleted.existed {

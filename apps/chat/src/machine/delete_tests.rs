@@ -1,5 +1,6 @@
 //! The commands of later versions.
 
+use paxos_actors::StateMachine;
 use std::collections::BTreeMap;
 
 use paxos_actors::Time;

@@ -1,7 +1,7 @@
 //! A message, and the hash chain that links it to earlier messages.
 
 use paxos_actors::NodeId;
-use serde::{Deserialize, Serialize};
+use paxos_actors::data;
 
 use crate::machine::limits::AUTHOR_MAX;
 
@@ -18,7 +18,8 @@ pub(crate) const RESTORED_ID_MIN: u64 = 1_000_000_000_000_000;
 pub const CHAIN_BEGINS: u64 = 0xcbf2_9ce4_8422_2325;
 
 /// A message in a room.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[data]
+#[derive(Eq, Hash)]
 pub struct ChatMessage {
     /// Its number in the room: from 1, never reused. It defines the order. The only gap between
     /// stored messages is before the first one after a restore.
@@ -37,7 +38,8 @@ pub struct ChatMessage {
 }
 
 /// A message as sent by a client. The state machine adds the other fields.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[data]
+#[derive(Eq, Hash)]
 pub struct Line {
     /// When it was sent, by the client's clock, in milliseconds since 1970 (UTC).
     pub said_at: u64,

@@ -1,11 +1,10 @@
-//! Private rooms: the access rule, and the commands that change their members.
+//! Private rooms: the access rules, and the commands that change their members.
 
-use paxos_actors::client::TopicFilter;
-use paxos_actors::{Access, AccessContext, Context};
+use paxos_actors::{AccessContext, Context};
 
 use super::{
-    ChatCommand, ChatError, ChatService, MessageIds, NO_MESSAGES, PRIVATE_ROOMS_MAX, Query,
-    ROOMS_PER_CREATOR_MAX, TOPIC_PREFIX, check_name, private_topic_prefix,
+    ChatError, ChatService, MessageIds, NO_MESSAGES, PRIVATE_ROOMS_MAX, ROOMS_PER_CREATOR_MAX,
+    check_name, private_topic_prefix, topic,
 };
 use crate::legacy;
 use crate::machine::member_lists::listed_room;
@@ -13,51 +12,35 @@ use crate::machine::members::{MEMBERS_MAX, MemberList, check_invited, is_identit
 use crate::machine::room::Room;
 
 impl ChatService {
-    /// The access rule. It needs no version, because earlier versions have no private rooms and no
-    /// closed names.
-    pub(crate) fn rule(
-        &self,
-        caller: AccessContext<'_>,
-        access: Access<'_, ChatCommand, Query>,
-    ) -> bool {
-        match access {
-            Access::Command(ChatCommand::Invite { room, .. }) if self.is_public(room) => false,
-            // Every client may delete a public room, but must not lock its users out afterwards.
-            Access::Command(ChatCommand::Invite { room, .. })
-                if self.rooms.contains_key(room) && !self.members.contains_key(room) =>
-            {
-                caller.is_admin()
-            }
-            // Only an admin could open the name again.
-            Access::Command(ChatCommand::Remove { room, member })
-                if self.members.get(room).is_some_and(|list| list.has_only(member)) =>
-            {
-                caller.is_admin()
-            }
-            Access::Command(
-                ChatCommand::Say { room, .. } | ChatCommand::SayByHttp { room, .. },
-            ) => self.may_say(caller, room),
-            Access::Command(
-                ChatCommand::Delete { room }
-                | ChatCommand::Invite { room, .. }
-                | ChatCommand::Remove { room, .. },
-            ) => self.admits(caller, room),
-            Access::Query(Query::History { room, .. } | Query::Digest { room, .. }) => {
-                self.admits(caller, listed_room(room).unwrap_or(room))
-            }
-            Access::Watch(TopicFilter::Exact(topic)) => self.may_watch(caller, topic),
-            // The list omits the rooms of others. Under a prefix, the node asks for each topic.
-            Access::Query(Query::Rooms) | Access::Watch(TopicFilter::Prefix(_)) => true,
-            _ => false,
+    pub(super) fn may_invite(&self, caller: &AccessContext, room: &str) -> bool {
+        if self.is_public(room) {
+            return false;
         }
+        // Every client may delete a public room, but must not lock its users out afterwards.
+        if self.rooms.contains_key(room) && !self.members.contains_key(room) {
+            return caller.is_admin();
+        }
+        self.admits(caller, room)
+    }
+
+    pub(super) fn may_remove(&self, caller: &AccessContext, room: &str, member: &str) -> bool {
+        // Only an admin could open the name again.
+        if self.members.get(room).is_some_and(|list| list.has_only(member)) {
+            return caller.is_admin();
+        }
+        self.admits(caller, room)
+    }
+
+    pub(super) fn may_read(&self, caller: &AccessContext, room: &str) -> bool {
+        self.admits(caller, listed_room(room).unwrap_or(room))
     }
 
     /// Even the message of an admin to a closed name is denied, because it would be public.
-    pub(crate) fn may_say(&self, caller: AccessContext<'_>, room: &str) -> bool {
+    pub(super) fn may_say(&self, caller: &AccessContext, room: &str) -> bool {
         !self.closed.contains(room) && self.admits(caller, room)
     }
 
-    pub(super) fn invite(
+    pub(super) fn add_member(
         &mut self,
         context: &Context<'_>,
         room: &str,
@@ -84,7 +67,7 @@ impl ChatService {
         Ok(NO_MESSAGES)
     }
 
-    pub(super) fn remove(
+    pub(super) fn remove_member(
         &mut self,
         context: &Context<'_>,
         name: &str,
@@ -100,7 +83,7 @@ impl ChatService {
         if legacy::closes_ended_rooms(context) {
             self.closed.insert(name.to_owned());
         }
-        let deleted = self.delete(name)?;
+        let deleted = self.clear(name)?;
         // The next users of the name can read its hash. It would confirm a guess of a message.
         if let Some(room) = self.rooms.get_mut(name) {
             *room = Room::after(room.last());
@@ -108,9 +91,9 @@ impl ChatService {
         Ok(deleted)
     }
 
-    fn admits(&self, caller: AccessContext<'_>, room: &str) -> bool {
+    pub(super) fn admits(&self, caller: &AccessContext, room: &str) -> bool {
         match self.members.get(room) {
-            Some(list) => list.admits(caller),
+            Some(list) => list.admits(*caller),
             None => caller.is_admin() || !self.closed.contains(room),
         }
     }
@@ -125,9 +108,9 @@ impl ChatService {
             && self.rooms.get(room).is_some_and(|room| !room.is_deleted())
     }
 
-    fn may_watch(&self, caller: AccessContext<'_>, topic: &str) -> bool {
-        let Some(name) = topic.strip_prefix(TOPIC_PREFIX) else { return true };
-        let Some((room, _)) = name.split_once(' ') else { return self.admits(caller, name) };
-        self.members.get(room).is_some_and(|list| list.topic == topic && list.admits(caller))
+    pub(super) fn may_watch(&self, caller: &AccessContext, key: &str) -> bool {
+        let Some((room, _)) = key.split_once(' ') else { return self.admits(caller, key) };
+        let topic = topic(key);
+        self.members.get(room).is_some_and(|list| list.topic == topic && list.admits(*caller))
     }
 }

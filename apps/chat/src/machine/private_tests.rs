@@ -1,5 +1,6 @@
 //! Private rooms.
 
+use paxos_actors::StateMachine;
 use paxos_testkit::{DENIED, Local};
 use serde_json::to_value;
 

@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 
+use paxos_actors::data;
 use serde::{Deserialize, Serialize};
 
 use crate::machine::message::{CHAIN_BEGINS, ChatMessage, Line, RESTORED_ID_MIN, chained};
@@ -33,7 +34,8 @@ pub struct Room {
 }
 
 /// Selects messages of a room.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[data]
+#[derive(Copy, Eq, Hash)]
 pub enum Span {
     /// The oldest messages after this id.
     After(u64),
@@ -42,7 +44,8 @@ pub enum Span {
 }
 
 /// Some messages of a room, in order, and the range of ids in the room.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[data]
+#[derive(Eq)]
 pub struct RoomPage {
     /// Messages below this id are deleted. It is the id of the oldest stored message, unless a
     /// restore has skipped it.
@@ -54,7 +57,8 @@ pub struct RoomPage {
 }
 
 /// The hash of a room up to a given message.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[data]
+#[derive(Copy, Eq)]
 pub struct Digest {
     /// The id of the oldest stored message.
     pub first: u64,

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::machine::message::CHAIN_BEGINS;
+use paxos_actors::StateMachine;
 use paxos_testkit::Local;
 use proptest::prelude::*;
 

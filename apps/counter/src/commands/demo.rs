@@ -7,15 +7,13 @@ use load::demo::{
     self, CATCH_UP_TIMEOUT, DemoCluster, DemoResult, Layout, PolicyOptions, grouped, is_interactive,
 };
 use paxos_actors::ClientOf;
-use paxos_actors::client::{ClientConfig, ReadLevel};
+use paxos_actors::client::ClientConfig;
 use paxos_app::exit::Exit;
 use paxos_app::output::Output;
 
-use counter::CounterService;
+use counter::{CounterService, calls};
 use load::clients::{CountingClients, LoadPlan};
 use load::count_check::CountCheck;
-
-use crate::commands::get::read;
 
 const CLIENTS: u64 = 16;
 
@@ -134,7 +132,7 @@ async fn check_counter(
         let via = Some(address.clone());
         let client =
             ClientOf::new(ClientConfig { via, timeout: CATCH_UP_TIMEOUT, ..config.clone() })?;
-        let value = read(&client, COUNTER, ReadLevel::Linearizable).await?.answer;
+        let value = client.send(calls::Get { name: COUNTER.to_owned() }).await?;
         let text = grouped(value);
         timeline.print(format_args!("the counter, read through node {}: {text}", node.0))?;
         reads.push(value);

@@ -2,12 +2,12 @@
 
 use clap::Args;
 use paxos_actors::ClientOf;
-use paxos_actors::client::{ClientError, Read, ReadLevel};
+use paxos_actors::client::Read;
 use paxos_app::exit::Exit;
 use paxos_app::options::{Common, ReadOption};
 use paxos_app::output::Output;
 
-use counter::{Answer, CounterService, Query};
+use counter::{CounterService, calls};
 
 use crate::commands::named::{DEFAULT, NamedCounter, parse_name};
 
@@ -40,26 +40,12 @@ impl Get {
     /// # Errors
     /// Client errors.
     pub fn run(&self, output: &Output) -> anyhow::Result<Exit> {
-        let Read { answer: value, source } = self.common.with_typed_client(async |client| {
-            Ok(read(client, &self.name, self.read.apply_to(client)?).await?)
-        })?;
+        let get = calls::Get { name: self.name.clone() };
+        let read = async |client: &ClientOf<CounterService>| {
+            Ok(client.fetch(get, self.read.apply_to(client)?).await?)
+        };
+        let Read { answer: value, source } = self.common.with_typed_client(read)?;
         output.answer(&value.to_string(), &NamedCounter { name: &self.name, value }, source)?;
         Ok(Exit::Done)
-    }
-}
-
-/// Reads a counter. The result includes the slot and the read level.
-///
-/// # Errors
-/// Client errors.
-pub async fn read(
-    client: &ClientOf<CounterService>,
-    name: &str,
-    level: ReadLevel,
-) -> Result<Read<u64>, ClientError> {
-    let query = Query::Get { name: name.to_owned() };
-    match client.read(&query, level).await? {
-        Read { answer: Answer::Value(answer), source } => Ok(Read { answer, source }),
-        _ => Err(ClientError::Undecodable("a list instead of a value".to_owned())),
     }
 }

@@ -8,7 +8,7 @@ use paxos_app::options::{Common, ReadOption};
 use paxos_app::output::Output;
 use serde::Serialize;
 
-use counter::{Answer, CounterService, Query};
+use counter::{CounterService, calls};
 
 use crate::commands::named::NamedCounter;
 
@@ -71,16 +71,13 @@ async fn all(
     let mut found: Vec<(String, u64)> = Vec::new();
     let mut first = None;
     loop {
-        let query = Query::List { after: found.last().map(|(name, _)| name.clone()) };
-        let read = client.read(&query, level).await?;
+        let query = calls::List { after: found.last().map(|(name, _)| name.clone()) };
+        let read = client.fetch(query, level).await?;
         let source = *first.get_or_insert(read.source);
-        match read.answer {
-            Answer::Page(page) if page.is_empty() => return Ok(Read { answer: found, source }),
-            Answer::Page(page) => found.extend(page),
-            Answer::Value(_) => {
-                return Err(ClientError::Undecodable("a value instead of a list".to_owned()));
-            }
+        if read.answer.is_empty() {
+            return Ok(Read { answer: found, source });
         }
+        found.extend(read.answer);
     }
 }
 

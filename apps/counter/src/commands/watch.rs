@@ -4,16 +4,15 @@ use std::time::Duration;
 
 use clap::Args;
 use paxos_actors::ClientOf;
-use paxos_actors::client::{ClientError, Read, ReadLevel, TopicFilter, WatchError};
+use paxos_actors::client::{ClientError, Read, ReadLevel, WatchError};
 use paxos_app::block_on;
 use paxos_app::exit::Exit;
 use paxos_app::options::Common;
 use paxos_app::output::Output;
 use tokio::time::sleep;
 
-use counter::CounterService;
+use counter::{CounterService, calls};
 
-use crate::commands::get::read;
 use crate::commands::named::{DEFAULT, NamedCounter, parse_name};
 
 /// Delay between attempts to read the counter again.
@@ -61,11 +60,10 @@ impl WatchCounter {
         client: &ClientOf<CounterService>,
         output: &Output,
     ) -> anyhow::Result<Exit> {
-        let topics = [TopicFilter::Exact(self.name.clone())];
         let mut left = self.count.unwrap_or(u64::MAX);
-        let first = read(client, &self.name, ReadLevel::Linearizable).await?;
+        let first = client.fetch(self.query(), ReadLevel::Linearizable).await?;
         let mut shown = first.answer;
-        let mut events = client.watch(topics.clone(), first.position());
+        let mut events = client.subscribe(CounterService::CHANGED, &self.name, first.position());
         self.show(output, shown)?;
         left -= 1;
         while left > 0
@@ -75,7 +73,7 @@ impl WatchCounter {
                 Ok(changed) => changed.event,
                 Err(WatchError::Lagged { .. }) => {
                     let now = self.read_again(client).await?;
-                    events = client.watch(topics.clone(), now.position());
+                    events = client.subscribe(CounterService::CHANGED, &self.name, now.position());
                     if now.answer == shown {
                         continue;
                     }
@@ -97,11 +95,15 @@ impl WatchCounter {
         client: &ClientOf<CounterService>,
     ) -> Result<Read<u64>, ClientError> {
         loop {
-            match read(client, &self.name, ReadLevel::Linearizable).await {
+            match client.fetch(self.query(), ReadLevel::Linearizable).await {
                 Err(error) if error.may_be_temporary() => sleep(RETRY_DELAY).await,
                 done => return done,
             }
         }
+    }
+
+    fn query(&self) -> calls::Get {
+        calls::Get { name: self.name.clone() }
     }
 
     fn show(&self, output: &Output, value: u64) -> anyhow::Result<()> {

@@ -64,7 +64,7 @@ fn invalid_names_are_rejected() {
     assert!(counters.execute(incr(&long[1..], 1)).is_ok());
     assert!(counters.execute(incr("", 1)).is_err());
     assert_eq!(counters.execute(incr("a\nb", 1)), Err(CounterNameError::Control.into()));
-    assert_eq!(counters.state().page(None).len(), 1);
+    assert_eq!(counters.send(calls::List { after: None }).len(), 1);
 }
 
 #[test]
@@ -73,12 +73,12 @@ fn list_returns_pages_ordered_by_name() {
     for number in 0..PAGE_MAX + 2 {
         counters.execute(incr(&format!("c{number:06}"), 1)).unwrap();
     }
-    let first = counters.state().page(None);
+    let first = counters.send(calls::List { after: None });
     assert_eq!(first.len(), PAGE_MAX);
-    let second = counters.state().page(first.last().map(|(name, _)| name.as_str()));
+    let second = counters.send(calls::List { after: first.last().map(|(name, _)| name.clone()) });
     assert_eq!(second[0].0, format!("c{PAGE_MAX:06}"));
     assert_eq!(second.len(), 2);
-    assert!(counters.state().page(Some("d")).is_empty());
+    assert!(counters.send(calls::List { after: Some("d".into()) }).is_empty());
 }
 
 fn any_command() -> impl Strategy<Value = CounterCommand> {

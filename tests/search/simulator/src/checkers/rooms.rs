@@ -51,7 +51,6 @@ impl Rooms {
                 }
                 // They publish nothing, and the list of public rooms must omit their room.
                 ChatCommand::Invite { .. } | ChatCommand::Remove { .. } => continue,
-                _ => return Err(format!("rooms: the checker has no rule for {command:?}")),
             };
             let mut said = |line| self.say(version, room, (author, line), events.next());
             let ids = lines.iter().map(&mut said).collect::<Result<Vec<_>, _>>()?;
