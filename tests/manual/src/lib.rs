@@ -5,7 +5,7 @@
 #[allow(missing_docs, reason = "the tutorial explains these items")]
 mod service;
 
-pub use service::{Bank, Command, Transfer};
+pub use service::*;
 
 /// Each page with Rust code.
 #[cfg(doctest)]
