@@ -6,6 +6,9 @@
 //!
 //! Only replicas in the membership that governs the last trimmed slot, or in a later one, count.
 //! The disks of former members may be lost.
+//!
+//! A membership has settled only if enough of its replicas have snapshots of all earlier slots.
+//! Once a later one has settled, the replicas of that one must have them instead.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,6 +20,8 @@ use paxos_core::{Membership, NodeId, Slot};
 pub struct Snapshots {
     /// Every membership so far, by the first slot that it governs.
     memberships: BTreeMap<Slot, Membership>,
+    /// The newest membership that has settled, with its first slot.
+    settled: Option<(Slot, Membership)>,
     /// Nodes with a lost disk.
     lost: BTreeSet<NodeId>,
     /// The first slot that the newest stored snapshot of each node does not cover.
@@ -31,6 +36,7 @@ impl Snapshots {
         let memberships = BTreeMap::from([(Slot::FIRST, membership)]);
         Snapshots {
             memberships,
+            settled: None,
             lost: BTreeSet::new(),
             stored: BTreeMap::new(),
             former: BTreeMap::new(),
@@ -62,8 +68,19 @@ impl Snapshots {
     ///
     /// # Errors
     /// A description of the violation.
-    pub fn settled(&self, node: NodeId, from: Slot, membership: &Membership) -> Result<(), String> {
-        if self.is_covered(membership, from) {
+    pub fn settled(
+        &mut self,
+        node: NodeId,
+        from: Slot,
+        membership: &Membership,
+    ) -> Result<(), String> {
+        // A lagging node cannot know that a later membership has settled. Since then, the quorums
+        // of the earlier one choose nothing, and its voters may have lost their snapshots for good.
+        let later = self.settled.as_ref().filter(|(settled, _)| *settled > from);
+        if self.is_covered(later.map_or(membership, |(_, later)| later), from) {
+            if later.is_none() {
+                self.settled = Some((from, membership.clone()));
+            }
             return Ok(());
         }
         Err(format!(
@@ -220,6 +237,24 @@ mod tests {
         assert!(checker.trimmed(NodeId(4), Slot(20)).is_ok(), "no quorum is left without node 1");
         checker.stored(NodeId(5), Slot(40));
         assert!(checker.trimmed(NodeId(4), Slot(21)).is_ok());
+    }
+
+    #[test]
+    fn a_late_report_is_checked_against_the_newest_settled_membership() {
+        let voters = (1..=2).map(|id| (NodeId(id), format!("n{id}:1")));
+        let first = Membership::of_voters(voters).unwrap();
+        let first = first.added(MemberRole::Witness, "n3:1".to_owned()).unwrap();
+        let next = first.without(NodeId(1)).unwrap();
+        let mut checker = Snapshots::new(first.clone());
+        checker.add_membership(Slot(20), next.clone());
+        checker.stored(NodeId(2), Slot(20));
+        let late_report = |checker: &mut Snapshots| checker.settled(NodeId(2), Slot(10), &first);
+        assert!(late_report(&mut checker).is_err(), "nodes 1 and 3 are still a quorum");
+        assert!(checker.settled(NodeId(2), Slot(20), &next).is_ok());
+        assert!(late_report(&mut checker).is_ok());
+        checker.rejoined(NodeId(2));
+        checker.stored(NodeId(1), Slot(20));
+        assert!(late_report(&mut checker).is_err(), "no present member has the slots");
     }
 
     #[test]

@@ -48,3 +48,14 @@ fn nodes_rejoin_under_flexible_quorums() {
     };
     assert!(simulate(flexible).rejoins > 4);
 }
+
+/// In this run, node 5 catches up from the first slot. It reports that an old membership has
+/// settled, in which node 1 votes. Node 1 has since become a learner and lost its snapshots.
+#[test]
+fn a_lagging_node_may_report_a_membership_that_a_settled_one_has_replaced() {
+    let report = run_with(102_815, |plan| {
+        let plan = plan.with_rejoins().with_adaptation();
+        plan.with_retained_log().with_late_faults().with_small_queues()
+    });
+    report.unwrap();
+}
