@@ -196,6 +196,7 @@ impl UpkeepActor {
             }
             UpkeepEffect::Pause(pauses) => router.send_to_state_machine(ApplyInput::Pause(pauses)),
             UpkeepEffect::TakeSnapshot => router.ask_snapshot_store(SnapshotRequest::Take),
+            UpkeepEffect::SaveLiveState => router.send_to_state_machine(ApplyInput::SaveLiveState),
             UpkeepEffect::Blocked(true) => {
                 let why = StuckCall::blocked(router.upkeep.call().place()).to_string();
                 tracing::error!(target: BLOCKED_TARGET, why, "alarm");

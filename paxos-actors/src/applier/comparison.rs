@@ -35,6 +35,21 @@ impl Applier {
         }
     }
 
+    /// Requests a snapshot or a durable commit of the live state. The upkeep repeats the request
+    /// until the store reports one.
+    pub fn save_live_state(&mut self, host: &mut dyn ApplyHost) {
+        if self.snapshot_schedule.is_making() {
+            return;
+        }
+        if self.snapshot_schedule.unsaved() > 0 {
+            self.snapshot_schedule.request();
+        } else {
+            // The newest snapshot may be from a replay, and the store writes no second one of its
+            // slot. The entry lets an idle log advance.
+            report(ComparisonInput::Missed, host);
+        }
+    }
+
     /// Hashes the state, if the slot that has just run orders that.
     pub(super) fn compare_if_ordered(
         &mut self,

@@ -67,6 +67,8 @@ pub enum ApplyInput {
     RejectWatchers(Unavailable),
     /// Request a snapshot of the current state.
     RequestSnapshot,
+    /// Make the live state durable, because an operator keeps it.
+    SaveLiveState,
     /// A snapshot is saved and has this size in bytes. The next one may be due.
     SnapshotSaved(u64),
     /// The disk has no space for a snapshot of these values: retry later.

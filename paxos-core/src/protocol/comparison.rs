@@ -55,6 +55,8 @@ pub struct StateReport {
     pub(crate) paused_at: Option<Slot>,
     /// The last order that it has completed, with the node of that order.
     pub(crate) obeyed: Option<(Slot, NodeId)>,
+    /// Its next start has the live state of all slots below this one.
+    pub(crate) saved: Slot,
 }
 
 /// How far a replica is with an order to take the state of another one.
@@ -65,7 +67,9 @@ pub enum KeepProgress {
     Comparing,
     /// It fetches the kept state.
     Copying,
-    /// It has the kept state, and serves.
+    /// It has the kept state and serves, but a restart may still lose that state.
+    Saving,
+    /// It has saved the kept state, and serves.
     Agrees,
     /// It has had the kept state, and later slots have made the replicas differ again.
     DiffersAgain,
@@ -73,6 +77,13 @@ pub enum KeepProgress {
     Incomparable,
     /// It sends no reports.
     Silent,
+}
+
+impl KeepProgress {
+    /// Whether the replica still works on the order.
+    pub fn is_busy(self) -> bool {
+        matches!(self, Self::Comparing | Self::Copying | Self::Saving)
+    }
 }
 
 impl LiveDigest {

@@ -153,6 +153,19 @@ impl SnapshotSchedule {
         Some(std::mem::replace(&mut self.values, later))
     }
 
+    /// Extends the snapshot that [`due`](Self::due) has just returned to the last applied slot, so
+    /// that it can be encoded from the live state. Returns the further values.
+    pub fn take_later(&mut self) -> Vec<(Slot, Value)> {
+        self.wanted = false;
+        self.making_bytes += std::mem::take(&mut self.bytes);
+        std::mem::take(&mut self.values)
+    }
+
+    /// Whether a snapshot is being made, or waits for disk space.
+    pub fn is_making(&self) -> bool {
+        self.making
+    }
+
     /// Whether the snapshot that [`due`](Self::due) has just returned should be encoded from the
     /// live state. The replica applies nothing meanwhile. Later snapshots build on this one, so a
     /// difference from the peers stays visible.

@@ -143,8 +143,11 @@ pub enum ComparisonInput {
     Began(Slot),
     /// The digest of a live state, and how long its computation took.
     Digest(LiveDigest, Duration),
-    /// The store was busy at such an entry, and could hash its state now.
+    /// The store needs a further such entry. It was busy at the last one, or it can save its live
+    /// state only after a new slot.
     Missed,
+    /// The live state before this slot is durable. A snapshot from a replay does not count.
+    Saved(Slot),
     /// The answer to [`UpkeepEffect::Pause`]: the replica waits before this slot.
     Paused(Slot),
     /// An operator keeps the state of this node, from this slot on. The operator's command repeats
@@ -182,6 +185,9 @@ pub enum UpkeepEffect {
     Pause(bool),
     /// To the snapshot store: save the present state, as for an operator.
     TakeSnapshot,
+    /// To the replica: make the live state durable. It is repeated until
+    /// [`ComparisonInput::Saved`] answers it.
+    SaveLiveState,
     /// To the operator: a call into the service does not return, or has returned at last.
     Blocked(bool),
 }

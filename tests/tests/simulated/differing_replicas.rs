@@ -168,11 +168,9 @@ impl Scene {
     async fn keep(&mut self, node: u64) -> Vec<KeepProgress> {
         let admin = self.admin.clone();
         let call = KeepCall::prepare(&admin, NodeId(node)).await.unwrap();
-        let is_busy =
-            |(_, progress): &_| matches!(progress, KeepProgress::Comparing | KeepProgress::Copying);
         for _ in 0..60 {
             let progress = call.send().await.unwrap();
-            if !progress.is_empty() && !progress.iter().any(is_busy) {
+            if !progress.is_empty() && !progress.iter().any(|(_, progress)| progress.is_busy()) {
                 return progress.into_iter().map(|(_, progress)| progress).collect();
             }
             self.pass(1).await;
@@ -364,6 +362,28 @@ fn a_lagging_replica_fetches_no_state_that_has_stopped() {
     });
 }
 
+/// A replay lacks the error, so each replica with the kept state must have saved it. That includes
+/// those that have never stopped.
+#[test]
+fn all_nodes_start_again_right_after_a_state_is_kept() {
+    for (padding, errors) in
+        [(0, [10, 10, 0]), (LARGE, [10, 10, 0]), (0, [10; 3]), (LARGE, [10; 3])]
+    {
+        in_virtual_time(async {
+            let mut scene = Scene::of_three(padding).await;
+            scene.run_with(&errors, Entry::Add).await;
+            scene.pass(STOP_TIME).await;
+            assert_eq!(scene.keep(1).await, [KeepProgress::Agrees; 3]);
+            for node in scene.cluster.nodes() {
+                scene.cluster.crash(node);
+                scene.cluster.start(node).unwrap();
+            }
+            scene.pass(3).await;
+            scene.assert_healthy(11).await;
+        });
+    }
+}
+
 /// Each run has another size of cluster and state, other links, errors and restarts, and another
 /// kept node. Commands continue during the order.
 #[test]
@@ -448,5 +468,15 @@ fn a_new_empty_field_in_a_stored_value_stops_nothing() {
             let alarms = scene.status(node).await.alarms;
             assert!(alarms.iter().all(|alarm| alarm.starts_with("the replies")), "{alarms:?}");
         }
+    });
+}
+
+#[test]
+fn an_order_ends_for_databases_that_agree() {
+    type Store = OnDisk<KvStore<Seats>>;
+    in_virtual_time(async {
+        let mut scene = Scene::with(ClusterSpec::of::<Store>(voters(3)), 1).await;
+        scene.admin.execute_as::<Store>(&()).await.unwrap();
+        assert_eq!(scene.keep(1).await, [KeepProgress::Agrees; 3]);
     });
 }

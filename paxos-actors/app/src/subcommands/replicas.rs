@@ -107,25 +107,24 @@ async fn check(kept: &NodeStatus, client: &Client, force: bool) -> anyhow::Resul
     Err(Fault::new(Exit::CheckFailed, text).into())
 }
 
-/// Repeats the order until no replica compares or copies. A large state can take hours, so there is
-/// no limit of time.
+/// Repeats the order until no replica compares, copies or saves. A large state can take hours, so
+/// there is no limit of time.
 async fn keep(
     client: &Client,
     kept: NodeId,
     output: &Output,
 ) -> anyhow::Result<BTreeMap<NodeId, KeepProgress>> {
     let call = KeepCall::prepare(client, kept).await?;
-    let is_busy = |progress| matches!(progress, KeepProgress::Comparing | KeepProgress::Copying);
     let mut shown = BTreeMap::new();
     let mut deadline = Instant::now() + ORDER_TIMEOUT;
     loop {
         let replicas = BTreeMap::from_iter(call.send().await?);
         if !replicas.is_empty() {
-            if !replicas.values().copied().any(is_busy) {
+            if !replicas.values().copied().any(KeepProgress::is_busy) {
                 return Ok(replicas);
             }
             for (&node, &progress) in &replicas {
-                if shown.insert(node, progress) != Some(progress) && is_busy(progress) {
+                if shown.insert(node, progress) != Some(progress) && progress.is_busy() {
                     output.message(describe(node, progress, kept));
                 }
             }
@@ -142,6 +141,7 @@ fn describe(NodeId(node): NodeId, progress: KeepProgress, NodeId(kept): NodeId) 
     let text = match progress {
         KeepProgress::Comparing => "has not compared its state yet".to_owned(),
         KeepProgress::Copying => format!("copies the state of node {kept}"),
+        KeepProgress::Saving => "saves its state".to_owned(),
         KeepProgress::Agrees if node == kept => "keeps its state, and serves".to_owned(),
         KeepProgress::Agrees => format!("has the state of node {kept}, and serves"),
         KeepProgress::DiffersAgain => {

@@ -188,6 +188,7 @@ impl ApplyActor {
                 self.snapshot_schedule().request_again();
             }
             ApplyInput::RequestSnapshot => self.snapshot_schedule().request(),
+            ApplyInput::SaveLiveState => self.applier.save_live_state(&mut self.node),
             ApplyInput::SnapshotSaved(bytes) => self.snapshot_schedule().on_stored(bytes),
             ApplyInput::SnapshotPostponed(values) => {
                 self.snapshot_schedule().postpone(values);

@@ -9,7 +9,7 @@ use std::io::{self, Write};
 use std::sync::mpsc::Receiver;
 
 use bytes::Bytes;
-use paxos_core::internal::{Manifest, StateDigest, UpkeepInput, states_agree};
+use paxos_core::internal::{ComparisonInput, Manifest, StateDigest, UpkeepInput, states_agree};
 use paxos_core::{RestoreError, Slot, Value};
 
 use super::{LOG_TARGET, SnapshotStore};
@@ -98,6 +98,7 @@ impl SnapshotStore {
             self.keep_newest();
             return Ok(());
         };
+        let is_live = matches!(live, LiveState::Encoded { .. } | LiveState::Piped { .. });
         let live_digest = live.into_digest();
         let stored = match written.and_then(|manifest| self.verify_and_store(manifest, live_digest))
         {
@@ -106,6 +107,9 @@ impl SnapshotStore {
         };
         self.router.upkeep.send(UpkeepInput::UnreadableSnapshot(None));
         self.router.upkeep.send(UpkeepInput::Snapshot(stored));
+        if is_live {
+            self.router.upkeep.send(UpkeepInput::Comparison(ComparisonInput::Saved(end)));
+        }
         tracing::info!(target: LOG_TARGET, %end, bytes, "snapshot saved");
         self.router.send_to_state_machine(ApplyInput::SnapshotSaved(bytes));
         self.report_stored(None);

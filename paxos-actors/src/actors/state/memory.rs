@@ -129,13 +129,17 @@ impl StateStore for MemoryStore {
         replica: &mut dyn AnyReplica,
         schedule: &mut SnapshotSchedule,
     ) -> Result<(), ApplyError> {
-        let Some(values) = schedule.due() else { return Ok(()) };
-        let is_current = values.last().is_none_or(|(last, _)| last.next() == replica.next());
+        let Some(mut values) = schedule.due() else { return Ok(()) };
         let upkeep = self.router.upkeep.status();
         let turn = upkeep.turn;
         // A replay may not reproduce a disputed state, which a backup or a peer must get.
         let is_disputed = upkeep.comparison.is_disputed();
         drop(upkeep);
+        // Under load, the replica may have passed the slot of every regular snapshot.
+        if is_disputed {
+            values.extend(schedule.take_later());
+        }
+        let is_current = values.last().is_none_or(|(last, _)| last.next() == replica.next());
         let snapshots = &self.router.snapshots;
         let needs_live_state = snapshots.needs_repair() || is_disputed;
         // A difference stays visible only if later snapshots build on the live state.

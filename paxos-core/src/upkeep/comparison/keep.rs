@@ -6,6 +6,8 @@
 //!    drops require.
 //! 4. The paused replicas fetch that snapshot, from the kept node alone. They serve again when the
 //!    next comparison agrees.
+//! 5. Each replica that has had the kept state all along saves it. A replay may not reproduce that
+//!    state, and the node would then refuse to start.
 //!
 //! Each replica obeys an order once, at its first comparison with the kept node, and then returns
 //! to the ranking. The order is in no log and on no disk. So it cannot overwrite a replica that
@@ -78,7 +80,10 @@ impl StateComparison {
         if self.copy.is_some_and(|copy| Some(copy.source()) != order.map(|(_, kept)| kept)) {
             self.end_copy(out);
         }
-        let Some((from, kept)) = order else { return false };
+        let Some((from, kept)) = order else {
+            self.save_at = None;
+            return false;
+        };
         let is_open = self.own.obeyed != order;
         if kept == self.me {
             self.save_for_copies(now, out);
@@ -90,6 +95,13 @@ impl StateComparison {
             if is_open {
                 self.obey((from, kept), out);
             }
+        }
+        // The kept node saves its state for the copies anyway.
+        let saves_for_copies = kept == self.me && has_copies;
+        if self.own.obeyed == order && self.own.saved <= from && !saves_for_copies {
+            self.save_kept_state(now, out);
+        } else {
+            self.save_at = None;
         }
         is_open
     }
@@ -121,7 +133,13 @@ impl StateComparison {
         match self.newest_pair(report, from).map(|(own, other)| own.agrees_with(&other)) {
             Some(None) => KeepProgress::Incomparable,
             _ if !has_obeyed => KeepProgress::Comparing,
-            Some(Some(true)) if report.difference.is_none() => KeepProgress::Agrees,
+            Some(Some(true)) if report.difference.is_none() => {
+                if report.saved > from {
+                    KeepProgress::Agrees
+                } else {
+                    KeepProgress::Saving
+                }
+            }
             Some(Some(false)) => KeepProgress::DiffersAgain,
             _ if self.has_stopped_again(from) => KeepProgress::DiffersAgain,
             _ => KeepProgress::Comparing,
@@ -164,6 +182,14 @@ impl StateComparison {
                 // The entry lets an idle log advance.
                 self.ask_for_comparison(paused_at);
             }
+        }
+    }
+
+    /// Repeats the request, because the store may be busy or its disk may be full.
+    fn save_kept_state(&mut self, now: Time, out: &mut Vec<UpkeepEffect>) {
+        if self.save_at.is_none_or(|at| at <= now) {
+            self.save_at = Some(now.after(PATIENCE));
+            out.push(UpkeepEffect::SaveLiveState);
         }
     }
 

@@ -48,6 +48,8 @@ pub struct ComparisonStatus {
     pub has_stopped: bool,
     /// The node from which this replica fetches a kept state.
     pub copies_from: Option<NodeId>,
+    /// Whether this replica has the kept state, and has yet to save it.
+    pub saves_kept_state: bool,
     /// All replicas with an open difference, as far as this node knows.
     pub differing: Vec<NodeId>,
     /// While an operator keeps the state of this node: the slot of that order, and how far each
@@ -58,7 +60,7 @@ pub struct ComparisonStatus {
 impl ComparisonStatus {
     /// Whether this replica differs from others, or an operator keeps its state.
     pub fn is_disputed(&self) -> bool {
-        self.difference.is_some() || self.keep.is_some()
+        self.difference.is_some() || self.keep.is_some() || self.saves_kept_state
     }
 }
 
@@ -82,6 +84,8 @@ pub(super) struct StateComparison {
     /// When the own order began, and when it ends unless it is repeated.
     order_times: (Time, Time),
     copy: Option<KeptStateCopy>,
+    /// While this replica saves a kept state: when it repeats that request.
+    save_at: Option<Time>,
     /// The last [`Input::OldestOffer`].
     oldest_offer: Slot,
 }
@@ -118,6 +122,7 @@ impl StateComparison {
             order: None,
             paused_at: None,
             obeyed: None,
+            saved: next,
         };
         StateComparison {
             me,
@@ -131,6 +136,7 @@ impl StateComparison {
             propose_at: Time(0),
             order_times: (Time(0), Time(0)),
             copy: None,
+            save_at: None,
             oldest_offer: Slot(0),
         }
     }
@@ -157,6 +163,7 @@ impl StateComparison {
         self.next = next;
         if let Some(restored) = restored {
             self.own.origin.1 = restored;
+            self.own.saved = self.own.saved.max(restored);
             self.own.digests.clear();
             self.waits.clear();
             self.finish_copy(out);
@@ -177,6 +184,7 @@ impl StateComparison {
                 self.waits.retain(|next, _| self.own.at(*next).is_some());
             }
             ComparisonInput::Missed => self.ask_for_comparison(self.next),
+            ComparisonInput::Saved(end) => self.own.saved = self.own.saved.max(end),
             ComparisonInput::Paused(next) => self.on_paused(next),
             ComparisonInput::Keep(from) => self.on_keep(now, from),
         }
@@ -267,6 +275,7 @@ impl StateComparison {
             difference: self.own.difference,
             has_stopped: (may_stop && self.own.difference.is_some()) || self.copy.is_some(),
             copies_from: self.copy.map(|copy| copy.source()),
+            saves_kept_state: self.save_at.is_some(),
             differing,
             keep: self.keep_progress(now),
         }

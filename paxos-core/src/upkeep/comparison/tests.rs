@@ -107,6 +107,10 @@ impl Replicas {
         self.node(node).on_applied(Some(next), next, &mut Vec::new());
     }
 
+    fn save(&mut self, node: u64) {
+        self.input(node, ComparisonInput::Saved(self.next));
+    }
+
     fn stopped(&self) -> Vec<u64> {
         let stopped = self.running.values().filter(|node| node.status(self.now, true).has_stopped);
         stopped.map(|node| node.me.0).collect()
@@ -275,7 +279,7 @@ fn one_comparison_serves_all_alarms_before_it() {
 
 #[test]
 fn a_kept_state_replaces_the_others_and_serves_only_after_they_have_stopped() {
-    use KeepProgress::{Agrees, Comparing, Copying};
+    use KeepProgress::{Agrees, Comparing, Copying, Saving};
     let mut replicas = Replicas::voters(3);
     replicas.hash("abb");
     replicas.pass(2);
@@ -291,7 +295,7 @@ fn a_kept_state_replaces_the_others_and_serves_only_after_they_have_stopped() {
     // The operator's command may end now.
     replicas.pass(10);
     assert_eq!(replicas.stopped(), [2, 3]);
-    assert_eq!(replicas.progress(1), [Agrees, Copying, Copying]);
+    assert_eq!(replicas.progress(1), [Saving, Copying, Copying]);
     assert!(replicas.proposes(), "the snapshot needs a later slot");
 
     replicas.effects.clear();
@@ -301,6 +305,7 @@ fn a_kept_state_replaces_the_others_and_serves_only_after_they_have_stopped() {
     let fetch = Input::FetchKeptState(Some((NodeId(1), Slot(13))));
     let is_fetch = |effect: &_| matches!(effect, UpkeepEffect::Roles(input) if *input == fetch);
     assert_eq!(replicas.nodes_with(is_fetch)[..2], [2, 3]);
+    replicas.save(1);
     replicas.restore(2);
     replicas.restore(3);
     replicas.keep(1, 11, 2);
@@ -318,6 +323,31 @@ fn a_kept_state_replaces_the_others_and_serves_only_after_they_have_stopped() {
 }
 
 #[test]
+fn replicas_that_agree_complete_an_order_only_when_they_have_saved_their_states() {
+    use KeepProgress::{Agrees, Saving};
+    let is_save = |effect: &_| matches!(effect, UpkeepEffect::SaveLiveState);
+    let mut replicas = Replicas::voters(2);
+    replicas.keep(1, 10, 1);
+    replicas.hash("aa");
+    replicas.keep(1, 10, 2);
+    assert_eq!(replicas.nodes_with(is_save), [2, 1]);
+    assert_eq!(replicas.progress(1), [Saving; 2]);
+
+    replicas.save(1);
+    replicas.effects.clear();
+    replicas.keep(1, 10, 3);
+    assert_eq!(replicas.nodes_with(is_save), [2], "the request is repeated");
+    assert_eq!(replicas.progress(1), [Agrees, Saving]);
+    let now = replicas.now;
+    assert!(replicas.node(2).status(now, true).is_disputed());
+
+    replicas.save(2);
+    replicas.keep(1, 10, 1);
+    assert_eq!(replicas.progress(1), [Agrees; 2]);
+    assert!(!replicas.node(2).status(now, true).is_disputed());
+}
+
+#[test]
 fn a_replica_copies_once_for_each_order() {
     use KeepProgress::{Agrees, DiffersAgain, Incomparable, Silent};
     let mut replicas = Replicas::voters(4);
@@ -329,6 +359,7 @@ fn a_replica_copies_once_for_each_order() {
     replicas.input(2, ComparisonInput::Paused(Slot(11)));
     replicas.hash("a");
     replicas.keep(1, 10, 3);
+    replicas.save(1);
     replicas.restore(2);
     replicas.effects.clear();
     replicas.hash("def");
@@ -397,6 +428,9 @@ fn an_order_does_not_overwrite_replicas_that_differ_only_after_they_have_agreed(
     let mut replicas = Replicas::voters(3);
     replicas.keep(1, 10, 1);
     replicas.hash("aaa");
+    for node in 1..=3 {
+        replicas.save(node);
+    }
     replicas.keep(1, 10, 3);
     assert_eq!(replicas.progress(1), [KeepProgress::Agrees; 3]);
     replicas.hash("bcc");

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use actix::{Actor, Context, Handler};
 use bytes::Bytes;
-use paxos_core::internal::{Manifest, Restored, SnapshotMessage};
+use paxos_core::internal::{ComparisonInput, Manifest, Restored, SnapshotMessage, UpkeepInput};
 use paxos_core::{Envelope, Input, LocalMessage, Message, NodeId, Slot};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -178,6 +178,7 @@ impl Handler<ExportInput> for ExportActor {
                     status.durable_end = status.durable_end.max(end);
                 });
                 self.router.send_local(self.retention.stored());
+                self.router.upkeep.send(UpkeepInput::Comparison(ComparisonInput::Saved(end)));
             }
             ExportInput::Stored { files, fetched } => self.on_stored(&files, fetched),
             ExportInput::Answered { requests, has_space } => self.status.send_modify(|status| {
