@@ -283,8 +283,7 @@ impl StateComparison {
 
     /// The newest slot with a conclusive tally decides.
     fn judge_by_rank(&mut self, now: Time) {
-        let digests = self.own.digests.clone();
-        for digest in digests.iter().rev().filter(|digest| digest.next >= self.judged) {
+        for digest in self.own.digests.iter().rev().filter(|digest| digest.next >= self.judged) {
             let Some(tally) = self.tally(digest) else { continue };
             let wait = self.waits.get_mut(&digest.next).expect("each own digest has a wait");
             let has_waited = wait.began.get_or_insert(now).after(wait.length) <= now;
