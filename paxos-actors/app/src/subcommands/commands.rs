@@ -21,7 +21,7 @@ use crate::subcommands::log::LogCommand;
 use crate::subcommands::man_pages::ManPagesCommand;
 use crate::subcommands::members::MembersCommand;
 use crate::subcommands::migrate::MigrateCommand;
-use crate::subcommands::replicas::ReplicasCommand;
+use crate::subcommands::replicas::{KEEP_EXAMPLES, ReplicasCommand};
 use crate::subcommands::serve::ServeCommand;
 use crate::subcommands::snapshot::SnapshotCommand;
 use crate::subcommands::status::StatusCommand;
@@ -133,12 +133,6 @@ Examples:
   {app} drops list --identity admin
   {app} drops show 1742 --cluster my-cluster/cluster.toml --identity my-cluster/admin
   {app} drops show 1742 --identity admin -o json";
-
-const REPLICAS_EXAMPLES: &str = "\
-Examples:
-  {app} replicas keep 1 --identity admin
-  {app} replicas keep 1 --cluster my-cluster/cluster.toml --identity my-cluster/admin
-  {app} replicas keep 3 --identity admin --force";
 
 const EXPORT_EXAMPLES: &str = "\
 Examples:
@@ -269,7 +263,7 @@ pub(crate) enum BuiltIn {
     #[command(after_help = DROPS_EXAMPLES)]
     Drops(DropsCommand),
     /// Resolve a difference between the replicas; requires an administrator's certificate
-    #[command(after_help = REPLICAS_EXAMPLES)]
+    #[command(after_help = KEEP_EXAMPLES)]
     Replicas(ReplicasCommand),
     /// Write the state as a plain database file, with every acknowledged command
     #[command(after_help = EXPORT_EXAMPLES)]

@@ -16,7 +16,7 @@ use crate::cli::options::Common;
 use crate::cli::output::Output;
 use crate::subcommands::quorums::node_list;
 
-const KEEP_EXAMPLES: &str = "\
+pub(super) const KEEP_EXAMPLES: &str = "\
 Examples:
   {app} replicas keep 1 --identity admin
   {app} replicas keep 1 --cluster my-cluster/cluster.toml --identity my-cluster/admin
