@@ -45,8 +45,10 @@ impl DifferenceFile {
             return Ok(());
         }
         match self.write() {
+            Ok(()) => self.is_stored = true,
+            // The next call tries again.
             Err(error) if error.is_no_space() || is_temporary(&error) => {}
-            written => self.is_stored = written.map(|()| true)?,
+            Err(error) => return Err(error),
         }
         Ok(())
     }
