@@ -46,6 +46,13 @@ fn an_empty_credential_does_not_make_a_client_an_admin() {
 }
 
 #[test]
+fn a_folder_that_cannot_be_read_is_named_with_the_reason() {
+    let variables =
+        [("PAXOS_PEERS", "127.0.0.1:9"), ("PAXOS_SECRET", SECRET), ("PAXOS_DIR", "mistyped")];
+    run_with(&variables, &["log", "verify"]).assert_error(64, &["PAXOS_DIR", "mistyped/key.pem"]);
+}
+
+#[test]
 fn the_data_is_in_paxos_dir_also_with_a_cluster_file_and_line_ends() {
     let cluster = Cluster::init();
     let folder = cluster.folder().join("volume");

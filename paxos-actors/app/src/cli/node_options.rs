@@ -37,7 +37,12 @@ impl FromArgMatches for NodeOptions {
         let NodeArguments { node, files } = NodeArguments::from_arg_matches(matches)?;
         let invalid = |error| clap::Error::raw(ErrorKind::InvalidValue, format!("{error}\n"));
         let named = if node.is_some() { node } else { variables::node().map_err(invalid)? };
-        let node = named.or_else(peers::own_node).ok_or_else(|| {
+        let unreadable = |error| {
+            let text = format!("cannot read the number of the node from PAXOS_DIR: {error}\n");
+            clap::Error::raw(ErrorKind::InvalidValue, text)
+        };
+        let known = if named.is_some() { named } else { peers::own_node().map_err(unreadable)? };
+        let node = known.ok_or_else(|| {
             let text = "name the node with --node <N>, or with PAXOS_NODE\n";
             clap::Error::raw(ErrorKind::MissingRequiredArgument, text)
         })?;

@@ -9,7 +9,9 @@ use std::thread;
 use std::time::Duration;
 
 use paxos_net::internal::{ClusterSearch, Discovery, IdentityRole};
-use paxos_net::{ClientConfig, ClientError, Credentials, Network, PeerAccess, Variables};
+use paxos_net::{
+    ClientConfig, ClientError, Credentials, CredentialsError, Network, PeerAccess, Variables,
+};
 use tokio::time::Instant;
 
 use crate::cli::app::block_on;
@@ -29,10 +31,11 @@ pub(crate) fn own_folder() -> Option<PathBuf> {
 }
 
 /// The number of that node, once it has a cluster.
-pub(crate) fn own_node() -> Option<u64> {
-    match Credentials::load(&own_folder()?).ok()?.identity().role {
-        IdentityRole::Peer(node) if node.0 > 0 => Some(node.0),
-        _ => None,
+pub(crate) fn own_node() -> Result<Option<u64>, CredentialsError> {
+    let Some(folder) = own_folder() else { return Ok(None) };
+    match Credentials::load(&folder)?.identity().role {
+        IdentityRole::Peer(node) if node.0 > 0 => Ok(Some(node.0)),
+        _ => Ok(None),
     }
 }
 
