@@ -20,8 +20,6 @@ mod pages {
     mod databases {}
     #[doc = include_str!("../../../docs/build/embedding.md")]
     mod embedding {}
-    #[doc = include_str!("../../../docs/build/other-databases.md")]
-    mod other_databases {}
     #[doc = include_str!("../../../docs/build/programs.md")]
     mod programs {}
     #[doc = include_str!("../../../docs/build/routes.md")]
@@ -32,8 +30,8 @@ mod pages {
     mod services {}
     #[doc = include_str!("../../../docs/build/testkit.md")]
     mod testkit {}
-    #[doc = include_str!("../../../docs/build/wrappers.md")]
-    mod wrappers {}
+    #[doc = include_str!("../../../docs/build/traits.md")]
+    mod traits {}
     #[doc = include_str!("../../../docs/operate/moving-data.md")]
     mod moving_data {}
     #[doc = include_str!("../../../docs/reference/stores.md")]
