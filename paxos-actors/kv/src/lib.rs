@@ -1,34 +1,29 @@
 //! A ready store of ordered keys for replicated services, on the LSM tree [fjall].
 //!
-//! A service implements [`KvService`], and runs as `OnDisk<KvStore<Service>>`.
+//! An actor with `store = KvStore` runs as `OnDisk<KvStore<Actor>>`. The macro implements
+//! [`KvService`] for it.
 //!
 //! ```
-//! use paxos_actors::Context;
-//! use paxos_kv::{KvReader, KvService, KvTransaction, QueryContext, ServiceRefusal};
+//! use paxos_actors::actor;
+//! use paxos_kv::{KvReader, KvStore, KvTransaction, ServiceRefusal};
 //!
 //! struct Visits;
 //!
-//! impl KvService for Visits {
-//!     const NAME: &'static str = "visits";
-//!     type Command = String;
-//!     type Reply = u64;
-//!     type Query = String;
-//!     type Answer = u64;
-//!
-//!     fn apply(
-//!         keys: &mut KvTransaction,
-//!         _: &mut Context,
-//!         page: String,
-//!     ) -> Result<u64, ServiceRefusal> {
+//! #[actor(name = "visits", store = KvStore)]
+//! impl Visits {
+//!     #[command]
+//!     fn visit(keys: &mut KvTransaction, page: String) -> Result<u64, ServiceRefusal> {
 //!         let visits = keys.get_as(&page)?.unwrap_or(0) + 1;
 //!         keys.put_as(&page, &visits)?;
 //!         Ok(visits)
 //!     }
 //!
-//!     fn query(keys: &KvReader, _: &QueryContext, page: String) -> Result<u64, ServiceRefusal> {
+//!     #[query]
+//!     fn count(keys: &KvReader, page: String) -> Result<u64, ServiceRefusal> {
 //!         Ok(keys.get_as(&page)?.unwrap_or(0))
 //!     }
 //! }
+//! # fn main() {}
 //! ```
 //!
 //! The log of the cluster is the only journal. Changes stay in a sorted map until a thread writes

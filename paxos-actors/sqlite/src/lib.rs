@@ -1,38 +1,34 @@
 //! A ready store on SQLite for replicated services. SQLite is bundled.
 //!
-//! A service implements [`SqlService`], and runs as `OnDisk<SqlStore<Service>>`.
+//! An actor with `store = SqlStore` runs as `OnDisk<SqlStore<Actor>>`. The macro implements
+//! [`SqlService`] for it.
 //!
 //! ```
-//! use paxos_actors::Context;
-//! use paxos_sqlite::{QueryContext, ServiceRefusal, SqlReader, SqlService, SqlTransaction, params};
+//! use paxos_actors::actor;
+//! use paxos_sqlite::{ServiceRefusal, SqlReader, SqlStore, SqlTransaction, params};
 //!
 //! struct Guests;
 //!
-//! impl SqlService for Guests {
-//!     const NAME: &'static str = "guests";
-//!     type Command = String;
-//!     type Reply = ();
-//!     type Query = ();
-//!     type Answer = u32;
-//!
+//! #[actor(name = "guests", store = SqlStore)]
+//! impl Guests {
+//!     #[hook]
 //!     fn migrate(database: &SqlTransaction, _to: u32) -> Result<(), ServiceRefusal> {
 //!         database.execute("CREATE TABLE guests (name TEXT UNIQUE)", params![])?;
 //!         Ok(())
 //!     }
 //!
-//!     fn apply(
-//!         database: &SqlTransaction,
-//!         _: &mut Context,
-//!         name: String,
-//!     ) -> Result<(), ServiceRefusal> {
+//!     #[command]
+//!     fn add(database: &SqlTransaction, name: String) -> Result<(), ServiceRefusal> {
 //!         database.execute("INSERT INTO guests VALUES (?)", params![name])?;
 //!         Ok(())
 //!     }
 //!
-//!     fn query(database: &SqlReader, _: &QueryContext, (): ()) -> Result<u32, ServiceRefusal> {
+//!     #[query]
+//!     fn count(database: &SqlReader) -> Result<u32, ServiceRefusal> {
 //!         Ok(database.query_row("SELECT count(*) FROM guests", params![], |row| row.get(0))?)
 //!     }
 //! }
+//! # fn main() {}
 //! ```
 
 #![warn(clippy::print_stdout, clippy::print_stderr)]
