@@ -1,9 +1,7 @@
 //! The paths of the methods of an actor.
 
-use std::collections::BTreeMap;
-
 use actix_web::http::Method;
-use actix_web::web::{self, Data, Path, ServiceConfig};
+use actix_web::web::{self, Data, Path, ServiceConfig, get, post};
 use actix_web::{HttpRequest, HttpResponse};
 use paxos_core::ReadLevel;
 use paxos_core::internal::{ActorMethod, ActorTable, MethodKind};
@@ -13,7 +11,7 @@ use super::arguments::{check_url, invalid, json_of_arguments, url_parameters};
 use super::input::InputTree;
 use super::login::GenericCaller;
 use super::method_call::MethodCall;
-use super::routes::ServiceCalls;
+use super::service_calls::ServiceCalls;
 use super::{HttpCaller, HttpError};
 
 /// The path of a method that every actor has.
@@ -22,9 +20,24 @@ pub(super) fn path_of(method: &ActorMethod) -> String {
 }
 
 /// The HTTP method and the path from the option `http`.
-pub(super) fn own_target(method: &ActorMethod) -> Option<(Method, &'static str)> {
+fn own_target(method: &ActorMethod) -> Option<(Method, &'static str)> {
     let (verb, path) = method.route?;
     Some((verb.parse().expect("the macro has checked it"), path))
+}
+
+/// The HTTP methods and paths of all methods of an actor.
+pub(super) fn targets(service: &ServiceCalls) -> Vec<(Method, String)> {
+    let mut targets = Vec::new();
+    for method in service.actor.map_or(&[][..], |actor| actor.methods) {
+        targets.extend(own_target(method).map(|(verb, path)| (verb, path.into())));
+        if service.has_generic_routes() {
+            targets.push((Method::POST, path_of(method)));
+            if method.kind == MethodKind::Query {
+                targets.push((Method::GET, path_of(method)));
+            }
+        }
+    }
+    targets
 }
 
 /// Adds `/v1/command/NAME` and `/v1/query/NAME`. They follow the routes of the program, which may
@@ -37,14 +50,14 @@ pub(super) fn add_named(config: &mut ServiceConfig) {
               name: Path<String>| {
             async move {
                 let method = find(&service, kind, &name)?;
-                call(&service, method, caller, &BTreeMap::new()).await
+                call(&service, method, caller, &[]).await
             }
         }
     };
     config
-        .route("/v1/command/{name}", web::post().to(named(MethodKind::Command)))
-        .route("/v1/query/{name}", web::post().to(named(MethodKind::Query)))
-        .route("/v1/query/{name}", web::get().to(named(MethodKind::Query)));
+        .route("/v1/command/{name}", post().to(named(MethodKind::Command)))
+        .route("/v1/query/{name}", post().to(named(MethodKind::Query)))
+        .route("/v1/query/{name}", get().to(named(MethodKind::Query)));
 }
 
 /// Adds the paths from the option `http`. The author has chosen them, so they count as routes of
@@ -55,8 +68,9 @@ pub(super) fn add_own(config: &mut ServiceConfig, actor: &'static ActorTable) {
     // Otherwise `/accounts/{name}` would also take the requests for `/accounts/largest`.
     routes.sort_by_key(|((_, path), _)| path.matches('{').count());
     for ((verb, path), method) in routes {
-        let handler = move |caller, service: Data<ServiceCalls>, in_path: Path<BTreeMap<_, _>>| async move {
-            call(&service, method, caller, &in_path).await
+        let handler = move |caller, service: Data<ServiceCalls>, in_path: Path<Vec<String>>| {
+            let in_path = in_path.into_inner();
+            async move { call(&service, method, caller, &in_path).await }
         };
         config.route(path, web::method(verb).to(handler));
     }
@@ -87,7 +101,7 @@ async fn call(
     service: &ServiceCalls,
     method: &'static ActorMethod,
     caller: HttpCaller,
-    in_path: &BTreeMap<String, String>,
+    in_path: &[String],
 ) -> Result<HttpResponse, HttpError> {
     let (call, level) = read_request(method, &caller.request, in_path)?;
     match method.kind {
@@ -96,14 +110,15 @@ async fn call(
     }
 }
 
+/// `in_path` has the decoded values of the placeholders in the path.
 fn read_request(
     method: &'static ActorMethod,
     request: &HttpRequest,
-    in_path: &BTreeMap<String, String>,
+    in_path: &[String],
 ) -> Result<(MethodCall, ReadLevel), HttpError> {
     check_url(request)?;
     let mut call = MethodCall::of_json(method, &json_of_arguments(request)?)?;
-    for (name, text) in in_path {
+    for ((name, _), text) in request.match_info().iter().zip(in_path) {
         call.add_text(name, text)?;
     }
     let mut level = None;

@@ -67,6 +67,7 @@ mod result_memory;
 mod route_closure;
 mod routes;
 mod server_event;
+mod service_calls;
 mod service_schemas;
 mod socket_owner;
 mod state;
@@ -124,7 +125,7 @@ use methods::PathMethods;
 use openapi::Description;
 use page::PageFiles;
 use result_memory::{RESULTS_MAX, ResultMemory};
-pub(crate) use routes::ServiceCalls;
+pub(crate) use service_calls::ServiceCalls;
 use state::{LiveStatus, ServerState};
 use stream_quota::StreamQuota;
 pub(crate) use waiting::WaitingServer;
@@ -246,7 +247,7 @@ impl Server {
         let route_closures = config.route_closures.to_vec();
         let connections = connections_max();
         let (access, https) = config.access()?;
-        let page = PageFiles::new(service.name(), router.me.0, access.page_token(), &routes);
+        let page = PageFiles::new(service.name, router.me.0, access.page_token(), &routes);
         let client = client.clone().with_adaptive_timeout(ClientConfig::TIMEOUT_ROUND_TRIPS);
         let shared = Arc::new(ServerState {
             node: router.me,
@@ -269,8 +270,8 @@ impl Server {
         let data = web::Data::from(shared.clone());
         let page = web::Data::new(page);
         let targets = route_closures.iter().filter_map(|route| route.target.clone());
-        let description = service.describe(&routes, targets.clone());
-        let all_targets = targets.clone().chain(service.method_targets());
+        let description = self::routes::describe(&service, &routes, targets.clone());
+        let all_targets = targets.clone().chain(method_routes::targets(&service));
         let paths = web::Data::new(PathMethods::of(&description).with(all_targets));
         let public_url = settings.http_public_url.as_ref();
         let description =

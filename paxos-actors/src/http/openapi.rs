@@ -9,7 +9,7 @@ use super::caller::LAST_EVENT_ID;
 use super::headers::{IDEMPOTENCY_KEY, is_path_of_query};
 use super::method_schemas;
 use super::request_keys::KEY_MAX;
-use super::routes::ServiceCalls;
+use super::service_calls::ServiceCalls;
 use super::service_schemas::reference;
 use crate::config::public_url::PublicUrl;
 

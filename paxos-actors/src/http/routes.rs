@@ -1,42 +1,24 @@
 //! The paths that every service has.
 
-use std::future::Future;
-use std::pin::Pin;
-
 use actix_web::HttpResponse;
 use actix_web::http::Method;
 use actix_web::web::{Data, Json, ServiceConfig, get, post};
-use paxos_core::internal::{ActorTable, MethodKind};
-use paxos_core::{ReadLevel, StateMachine};
 use paxos_net::Severity;
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use utoipa::openapi::{Info, OpenApi};
 use utoipa::{OpenApi as _, ToSchema};
 
-use super::arguments::{decode, parameters};
-use super::event_route::{self, EventTypes};
-use super::json::{answer, answer_from, with_result};
-use super::login::{GenericCaller, GenericRoutes, NoUser};
-use super::method_call::{MethodCall, result_json};
+use super::arguments::parameters;
+use super::event_route;
+use super::login::{GenericCaller, NoUser};
 use super::method_routes;
 use super::openapi::Description;
-use super::service_schemas::ServiceSchemas;
+use super::service_calls::{Answer, Reply, ServiceCalls};
 use super::{HttpCaller, HttpError, ReadParameter, Routes, ServerState, Versioned, live, page};
 
 #[derive(Deserialize)]
 struct NoArguments {}
-
-#[derive(Serialize, ToSchema)]
-struct Reply<R> {
-    reply: R,
-}
-
-#[derive(Serialize, ToSchema)]
-struct Answer<A> {
-    answer: A,
-}
 
 #[derive(Serialize, ToSchema)]
 pub(super) struct Health {
@@ -61,115 +43,26 @@ struct GenericPaths;
 #[openapi(paths(event_route::events))]
 struct EventPaths;
 
-type Answered = Pin<Box<dyn Future<Output = Result<HttpResponse, HttpError>>>>;
-
-/// The functions that need the types of the service. All else is compiled only once, not for each
-/// service.
-#[derive(Clone)]
-pub(crate) struct ServiceCalls {
-    name: &'static str,
-    version: u32,
-    pub(crate) generic_routes: GenericRoutes,
-    pub(crate) schemas: Option<ServiceSchemas>,
-    pub(crate) event_types: EventTypes,
-    pub(super) actor: Option<&'static ActorTable>,
-    /// Without a method, these two read the whole command or query from the body.
-    pub(super) command: fn(HttpCaller, Option<MethodCall>) -> Answered,
-    pub(super) query: fn(HttpCaller, Option<MethodCall>, ReadLevel) -> Answered,
-}
-
-impl ServiceCalls {
-    /// The functions for the service `S`.
-    pub(crate) fn of<S: StateMachine>() -> Self {
-        ServiceCalls {
-            name: S::NAME,
-            version: S::VERSION,
-            generic_routes: GenericRoutes::NotForUsers,
-            schemas: None,
-            event_types: EventTypes::of(S::ACTOR),
-            actor: S::ACTOR,
-            command: |caller, call| {
-                Box::pin(async move {
-                    let method = call.as_ref().map(MethodCall::method);
-                    let reply = caller.execute::<S>(&request_of(&caller, call)?).await?;
-                    match S::ACTOR.zip(method) {
-                        Some((actor, method)) => {
-                            Ok(with_result(&result_json(actor, method, &reply)?, None))
-                        }
-                        None => Ok(answer(Reply { reply })),
-                    }
-                })
-            },
-            query: |caller, call, level| {
-                Box::pin(async move {
-                    let method = call.as_ref().map(MethodCall::method);
-                    let read = caller.query::<S>(&request_of(&caller, call)?, level).await?;
-                    match S::ACTOR.zip(method) {
-                        Some((actor, method)) => {
-                            let json = result_json(actor, method, &read.answer)?;
-                            Ok(with_result(&json, Some(read.source)))
-                        }
-                        None => Ok(answer_from(read.source, Answer { answer: read.answer })),
-                    }
-                })
-            },
-        }
+/// The description of all paths of the service. `added` are its own, and `targets` those of its
+/// own without a description.
+pub(super) fn describe(
+    service: &ServiceCalls,
+    added: &[Routes],
+    mut targets: impl Iterator<Item = (Method, String)>,
+) -> OpenApi {
+    let mut description = CommonPaths::openapi();
+    if service.has_generic_routes() {
+        description.merge(GenericPaths::openapi());
     }
-
-    /// The HTTP methods and paths of the methods of an actor.
-    pub(super) fn method_targets(&self) -> Vec<(Method, String)> {
-        let mut targets = Vec::new();
-        for method in self.actor.map_or(&[][..], |actor| actor.methods) {
-            targets
-                .extend(method_routes::own_target(method).map(|(verb, path)| (verb, path.into())));
-            if self.has_generic_routes() {
-                targets.push((Method::POST, method_routes::path_of(method)));
-                if method.kind == MethodKind::Query {
-                    targets.push((Method::GET, method_routes::path_of(method)));
-                }
-            }
-        }
-        targets
+    for routes in added {
+        description.merge((routes.openapi)());
     }
-
-    /// The name of the service.
-    pub(super) fn name(&self) -> &'static str {
-        self.name
+    let has_own_events = targets.any(|target| target == (Method::GET, event_route::PATH.into()));
+    if service.has_generic_routes() && !has_own_events {
+        description.merge(EventPaths::openapi());
     }
-
-    pub(super) fn has_generic_routes(&self) -> bool {
-        self.generic_routes != GenericRoutes::Absent
-    }
-
-    /// The description of all paths of the service. `added` are its own, and `targets` those of its
-    /// own without a description.
-    pub(super) fn describe(
-        &self,
-        added: &[Routes],
-        mut targets: impl Iterator<Item = (Method, String)>,
-    ) -> OpenApi {
-        let mut description = CommonPaths::openapi();
-        if self.has_generic_routes() {
-            description.merge(GenericPaths::openapi());
-        }
-        for routes in added {
-            description.merge((routes.openapi)());
-        }
-        let has_own_events =
-            targets.any(|target| target == (Method::GET, event_route::PATH.into()));
-        if self.has_generic_routes() && !has_own_events {
-            description.merge(EventPaths::openapi());
-        }
-        description.info = Info::new(self.name.to_owned(), self.version.to_string());
-        description
-    }
-}
-
-fn request_of<T: DeserializeOwned>(
-    caller: &HttpCaller,
-    call: Option<MethodCall>,
-) -> Result<T, HttpError> {
-    call.map_or_else(|| decode(&caller.request, true), MethodCall::decode)
+    description.info = Info::new(service.name.to_owned(), service.version.to_string());
+    description
 }
 
 pub(super) fn add(config: &mut ServiceConfig, service: &ServiceCalls) {
