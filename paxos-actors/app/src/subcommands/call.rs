@@ -1,4 +1,4 @@
-//! `command` and `query`: call a method of an actor, or any service with the JSON form of its types.
+//! `command` and `query`: call a method of an actor, or any service with its types as JSON.
 
 use std::io::{self, Read as _};
 

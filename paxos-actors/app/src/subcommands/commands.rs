@@ -128,6 +128,16 @@ Examples:
   {app} dev --dir my-cluster --port 9001
   {app} dev --port 0 -o json";
 
+const COMMAND_EXAMPLES: &str = r#"Examples:
+  {app} command '{"Add":{"name":"ada"}}' --cluster dev/cluster.toml
+  {app} command '"Clear"' --idempotency-key clear-17
+  {app} command - < command.json"#;
+
+const QUERY_EXAMPLES: &str = r#"Examples:
+  {app} query '{"Get":{"name":"ada"}}' --cluster dev/cluster.toml
+  {app} query '"Count"' --read stale
+  {app} query -o json"#;
+
 const DROPS_EXAMPLES: &str = "\
 Examples:
   {app} drops list --identity admin
@@ -164,8 +174,10 @@ pub(crate) enum BuiltIn {
     /// Run a command of the service, and print its result as JSON
     ///
     /// The exit code is 1 if the result is an error of the service.
+    #[command(after_help = COMMAND_EXAMPLES)]
     Command(RunCommand),
     /// Run a query of the service, and print its result as JSON
+    #[command(after_help = QUERY_EXAMPLES)]
     Query(RunQuery),
     /// Create a new, empty cluster
     ///

@@ -97,7 +97,7 @@ pub(crate) fn with_methods(
     parent
         // So an option may stand before or after the name of the method.
         .mut_args(|arg| if arg.is_positional() { arg.hide(true) } else { arg.global(true) })
-        // Without this, clap would complain about the words after a misspelt name, and not about it.
+        // Otherwise clap would complain about the words after a misspelt name, not about the name.
         .arg(Arg::new(WORDS).num_args(1..).hide(true))
         .subcommands(methods)
         .subcommand_negates_reqs(true)
@@ -105,7 +105,22 @@ pub(crate) fn with_methods(
         .subcommand_value_name("METHOD")
         .disable_help_subcommand(true)
         .arg_required_else_help(true)
+        .after_help(examples(app, actor, kind))
         .override_usage(format!("{app} {} [OPTIONS] <METHOD> [NAME=VALUE]...", kind.name()))
+}
+
+/// Shows the first method in each form.
+fn examples(app: &str, actor: &ActorTable, kind: MethodKind) -> String {
+    let Some(method) = actor.methods_of(kind).next() else { return String::new() };
+    let call = format!("{app} {} {}", kind.name(), method.name);
+    let required = method.arguments.iter().filter(|argument| !argument.is_optional);
+    let words: String = required
+        .map(|argument| format!(" {}={}", argument.name, argument.name.to_uppercase()))
+        .collect();
+    format!(
+        "Examples:\n  {call} --help\n  {call}{words} --cluster dev/cluster.toml\n  \
+         {call} - < arguments.json"
+    )
 }
 
 /// The error for a word that is neither a method of this kind nor JSON.

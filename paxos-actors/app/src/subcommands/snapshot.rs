@@ -9,15 +9,14 @@ use clap::{Args, Subcommand};
 use paxos_actors::internal::{
     SnapshotContent, SnapshotReport, Snapshots, failure_of, save_snapshot,
 };
-use paxos_core::internal::{Replica, service_of_snapshot};
-use paxos_core::{NodeId, RestoreError, StateMachine};
+use paxos_core::{NodeId, StateMachine};
 use serde::Serialize;
 
 use crate::cli::exit::{Exit, Fault};
 use crate::cli::node_options::NodeOptions;
 use crate::cli::options::Common;
 use crate::cli::output::Output;
-use crate::subcommands::backup::show_state;
+use crate::subcommands::backup::{decode_state, show_state};
 
 const NOW_EXAMPLES: &str = "\
 Examples:
@@ -185,15 +184,6 @@ fn decode_all<S: StateMachine>(node: &NodeOptions) -> anyhow::Result<()> {
         };
         let content = SnapshotContent::read(config.cluster.cluster, &mut File::open(&path)?)?;
         decode_state::<S>(&content.map_err(unusable)?.state).map_err(|error| unusable(&error.0))?;
-    }
-    Ok(())
-}
-
-/// Decodes a state, unless it belongs to another service or to a newer version of it.
-pub(super) fn decode_state<S: StateMachine>(state: &[u8]) -> Result<(), RestoreError> {
-    let (service, version) = service_of_snapshot(state)?;
-    if service == S::NAME && version <= S::VERSION {
-        Replica::<S>::restore_verified(state)?;
     }
     Ok(())
 }

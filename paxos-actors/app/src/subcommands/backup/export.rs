@@ -17,11 +17,11 @@ use super::files::{CheckedBackup, keep_file_out_of_git};
 use super::moment::LogMoment;
 use super::restore_source::read_state;
 use super::rewind::ReplayOptions;
+use super::trial::decode_state;
 use crate::cli::exit::{Exit, Fault};
 use crate::cli::options::Common;
 use crate::cli::output::Output;
 use crate::cli::progress::Progress;
-use crate::subcommands::snapshot::decode_state;
 
 /// The arguments of `export`.
 #[derive(Args, Debug)]

@@ -41,11 +41,11 @@ use self::place::BackupPlace;
 pub use self::restore::RestoreCommand;
 pub(crate) use self::show::show_state;
 use self::trial::StateTrial;
+pub(crate) use self::trial::decode_state;
 use crate::cli::exit::{Exit, Fault};
 use crate::cli::options::{Common, require_own_service};
 use crate::cli::output::Output;
 use crate::cli::progress::Progress;
-use crate::subcommands::snapshot::decode_state;
 
 type DecodeState = fn(&[u8]) -> Result<(), RestoreError>;
 

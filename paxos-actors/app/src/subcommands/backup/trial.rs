@@ -3,12 +3,11 @@
 use std::path::Path;
 
 use paxos_actors::internal::{TrialFailure, try_import, uses_database};
-use paxos_core::internal::{VersionEnvelope, service_of_snapshot};
+use paxos_core::internal::{Replica, VersionEnvelope, service_of_snapshot};
 use paxos_core::{FrameworkVersion, RestoreError, StateMachine};
 
 use super::files::CheckedBackup;
 use crate::cli::exit::{Exit, Fault};
-use crate::subcommands::snapshot::decode_state;
 
 /// The type of [`load`] for some service.
 pub(super) type StateTrial = fn(&mut CheckedBackup, &Path) -> Result<Option<String>, Fault>;
@@ -62,4 +61,13 @@ fn undecoded(why: &str) -> String {
 
 fn warning(why: &str) -> String {
     format!("the import of the database was not tested: {why}")
+}
+
+/// Decodes a state, unless it belongs to another service or to a newer version of it.
+pub(crate) fn decode_state<S: StateMachine>(state: &[u8]) -> Result<(), RestoreError> {
+    let (service, version) = service_of_snapshot(state)?;
+    if service == S::NAME && version <= S::VERSION {
+        Replica::<S>::restore_verified(state)?;
+    }
+    Ok(())
 }
