@@ -94,7 +94,13 @@ pub fn check_name(name: &str) -> Result<(), CounterNameError> {
 
 // Clusters and clients of earlier releases have these bytes, so the order of the methods and of
 // their arguments is the protocol.
-#[actor(name = "counter", version = 2, allow = true, encoding = Compact, reply = Result<u64, CounterError>)]
+#[actor(
+    name = "counter",
+    version = 2,
+    allow = true,
+    encoding = Compact,
+    reply = Result<u64, CounterError>
+)]
 impl CounterService {
     /// The new value after each change. The key is the name of the counter.
     #[topic]

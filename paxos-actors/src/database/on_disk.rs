@@ -21,7 +21,7 @@ use super::reader::{DatabaseReader, DeniedQuery};
 use super::refusal::ServiceRefusal;
 use super::scratch::ScratchSpace;
 use super::state_machine::DiskStateMachine;
-use crate::methods::meter::{CallOutcome, MeteredCall};
+use crate::methods::meter::{MeteredCall, MethodOutcome};
 
 /// A [`DiskStateMachine`] as a [`StateMachine`], for nodes, clients, programs and the test kit:
 /// `Node::<OnDisk<Store>>`, `ClientOf::<OnDisk<Store>>`.
@@ -68,10 +68,10 @@ impl<D: DiskStateMachine> OnDisk<D> {
             let call = MeteredCall::begin(MethodKind::Query, &query);
             let answer = reader.answer(context, query);
             match &answer {
-                Ok(answer) => call.end(CallOutcome::of::<Self, _>(Some(answer))),
-                Err(error) if DeniedQuery::is_in(error) => call.end(CallOutcome::Denied),
+                Ok(answer) => call.end(MethodOutcome::of::<Self, _>(Some(answer))),
+                Err(error) if DeniedQuery::is_in(error) => call.end(MethodOutcome::Denied),
                 Err(error) if ServiceRefusal::within(error).is_some() => {
-                    call.end(CallOutcome::Refused);
+                    call.end(MethodOutcome::Refused);
                 }
                 // The client repeats the query, or the node stops.
                 Err(_) => {}

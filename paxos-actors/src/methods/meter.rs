@@ -41,7 +41,7 @@ struct MethodCounts {
 
 /// How a call has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum CallOutcome {
+pub(crate) enum MethodOutcome {
     Done,
     /// The method has returned an error.
     Refused,
@@ -88,11 +88,11 @@ impl CallMeter {
     }
 
     /// The number of calls of each known method with each outcome.
-    pub(crate) fn counts(&self, kind: MethodKind) -> Vec<(&'static str, CallOutcome, u64)> {
+    pub(crate) fn counts(&self, kind: MethodKind) -> Vec<(&'static str, MethodOutcome, u64)> {
         let mut all = Vec::new();
         for counts in &self.methods[kind as usize] {
             let Some(name) = counts.name.get() else { continue };
-            for outcome in [CallOutcome::Done, CallOutcome::Refused, CallOutcome::Denied] {
+            for outcome in [MethodOutcome::Done, MethodOutcome::Refused, MethodOutcome::Denied] {
                 all.push((*name, outcome, counts.get(outcome)));
             }
         }
@@ -107,12 +107,12 @@ impl CallMeter {
 
 impl MethodCounts {
     #[inline]
-    fn get(&self, outcome: CallOutcome) -> u64 {
+    fn get(&self, outcome: MethodOutcome) -> u64 {
         self.outcomes[outcome as usize].load(Ordering::Relaxed)
     }
 }
 
-impl CallOutcome {
+impl MethodOutcome {
     /// The outcome of a call with this reply or answer.
     #[inline]
     pub(crate) fn of<S: StateMachine, R: Serialize + 'static>(result: Option<&R>) -> Self {
@@ -120,14 +120,14 @@ impl CallOutcome {
             Some(actor) => actor.is_error(result),
             None => EnumVariant::of(result).is_some_and(|variant| variant.name == "Err"),
         });
-        if is_error { CallOutcome::Refused } else { CallOutcome::Done }
+        if is_error { MethodOutcome::Refused } else { MethodOutcome::Done }
     }
 
     pub(crate) fn name(self) -> &'static str {
         match self {
-            CallOutcome::Done => "done",
-            CallOutcome::Refused => "refused",
-            CallOutcome::Denied => "denied",
+            MethodOutcome::Done => "done",
+            MethodOutcome::Refused => "refused",
+            MethodOutcome::Denied => "denied",
         }
     }
 }
@@ -139,7 +139,7 @@ impl MeteredCall {
         let is_timed = METER.with_borrow(|meter| {
             let counts = meter.as_ref().and_then(|meter| meter.counts_of(kind, variant));
             counts.is_some_and(|counts| {
-                let calls = counts.get(CallOutcome::Done) + counts.get(CallOutcome::Refused);
+                let calls = counts.get(MethodOutcome::Done) + counts.get(MethodOutcome::Refused);
                 calls.is_multiple_of(TIMED_CALLS)
             })
         });
@@ -147,14 +147,14 @@ impl MeteredCall {
     }
 
     #[inline]
-    pub(crate) fn end(self, outcome: CallOutcome) {
+    pub(crate) fn end(self, outcome: MethodOutcome) {
         METER.with_borrow(|meter| {
             let Some(meter) = meter else { return };
             let Some(counts) = meter.counts_of(self.kind, self.variant) else { return };
             let name = counts.name.get_or_init(|| self.variant.map_or("", |variant| variant.name));
             counts.outcomes[outcome as usize].fetch_add(1, Ordering::Relaxed);
             if let Some(began) = self.began
-                && outcome != CallOutcome::Denied
+                && outcome != MethodOutcome::Denied
                 && let Some(record) = meter.recorder.get()
             {
                 record(self.kind, name, began.elapsed());
@@ -174,7 +174,7 @@ mod tests {
     }
 
     fn call(command: &Command) {
-        MeteredCall::begin(MethodKind::Command, command).end(CallOutcome::Done);
+        MeteredCall::begin(MethodKind::Command, command).end(MethodOutcome::Done);
     }
 
     #[test]
@@ -192,7 +192,10 @@ mod tests {
         call(&Command::Rare);
         let mut counts = meter.counts(MethodKind::Command);
         counts.retain(|(_, _, count)| *count > 0);
-        assert_eq!(counts, [("Rare", CallOutcome::Done, 1), ("Frequent", CallOutcome::Done, 65)]);
+        assert_eq!(
+            counts,
+            [("Rare", MethodOutcome::Done, 1), ("Frequent", MethodOutcome::Done, 65)]
+        );
         assert_eq!(Vec::from_iter(timed.try_iter()), ["Frequent", "Frequent", "Rare"]);
     }
 }

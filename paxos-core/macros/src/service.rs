@@ -100,8 +100,10 @@ impl Bodies {
         });
         let gauges = actor.gauges.iter().map(|gauge| {
             let value = call(actor, gauge, variables);
-            let support = actor.support_at(gauge.output.span());
-            quote_spanned!(gauge.output.span()=> #support::GaugeValue::into_f64(#value))
+            let span = gauge.output.span();
+            let support = actor.support_at(span);
+            // With a variable, an error points at the type of the result, and not at the name.
+            quote_spanned!(span=> { let value = #value; #support::GaugeValue::into_f64(value) })
         });
         let gauges = quote!(::std::vec![#(#gauges),*]);
         Bodies { apply, query, allows: access_rule(actor, variables), gauges }
@@ -212,7 +214,8 @@ fn in_memory(actor: &Actor, variables: &Variables, bodies: Bodies) -> TokenStrea
         }
 
         fn query_at(&self, #now: #support::Time, #request: Self::Query) -> Self::Answer {
-            let #caller = #support::AccessContext::new("", <Self as #support::StateMachine>::VERSION);
+            let #caller =
+                #support::AccessContext::new("", <Self as #support::StateMachine>::VERSION);
             #support::StateMachine::query_for(self, #caller, #now, #request)
         }
 

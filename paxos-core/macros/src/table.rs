@@ -43,7 +43,9 @@ pub(crate) fn emit(actor: &Actor) -> TokenStream {
                 #(#errors)*
                 ::core::option::Option::None
             },
-            query_since: |#value| #value.downcast_ref::<#queries>().map_or(1, |#value| #query_since),
+            query_since: |#value| {
+                #value.downcast_ref::<#queries>().map_or(1, |#value| #query_since)
+            },
         }
     }}
 }

@@ -133,6 +133,8 @@ fn code_that_runs_in_virtual_time_depends_on_no_real_clock_or_randomness() {
         "check/shrink_budget.rs",
         // The time limit of a query, which takes no virtual time.
         "database/reader.rs",
+        // The duration of a method, which only a histogram shows.
+        "methods/meter.rs",
         // The instants come from quinn, which reads the clock of tokio.
         "dial/gauge.rs",
         "endpoint/driver.rs",

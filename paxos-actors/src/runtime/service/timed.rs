@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::current_call::ServiceCall;
 use super::panics;
 use crate::database::Database;
-use crate::methods::meter::{CallOutcome, MeteredCall};
+use crate::methods::meter::{MeteredCall, MethodOutcome};
 use crate::runtime::system::coarse_time;
 
 /// The name of this module in the log and in `RUST_LOG`.
@@ -39,7 +39,7 @@ impl<S: StateMachine> StateMachine for Timed<S> {
         let call = MeteredCall::begin(MethodKind::Command, &command);
         let name = || format!("command {}", name_of::<S::Command>(&call));
         let reply = measured(|| self.0.try_apply(context, command), name);
-        call.end(CallOutcome::of::<S, _>(reply.as_ref()));
+        call.end(MethodOutcome::of::<S, _>(reply.as_ref()));
         self.note_failure();
         reply
     }
@@ -53,14 +53,14 @@ impl<S: StateMachine> StateMachine for Timed<S> {
         let call = MeteredCall::begin(MethodKind::Query, &query);
         let name = || format!("query {}", name_of::<S::Query>(&call));
         let answer = measured(|| self.0.try_query_for(caller, now, query), name);
-        call.end(CallOutcome::of::<S, _>(answer.as_ref()));
+        call.end(MethodOutcome::of::<S, _>(answer.as_ref()));
         answer
     }
 
     fn allows(&self, caller: AccessContext<'_>, access: Access<'_, S::Command, S::Query>) -> bool {
         let is_allowed = self.0.allows(caller, access);
         if !is_allowed && let Access::Query(query) = access {
-            MeteredCall::begin(MethodKind::Query, query).end(CallOutcome::Denied);
+            MeteredCall::begin(MethodKind::Query, query).end(MethodOutcome::Denied);
         }
         is_allowed
     }
@@ -69,7 +69,7 @@ impl<S: StateMachine> StateMachine for Timed<S> {
         panics::begin(ServiceCall::Command(context.index));
         let is_allowed = self.0.allows_command(context, command);
         if !is_allowed {
-            MeteredCall::begin(MethodKind::Command, command).end(CallOutcome::Denied);
+            MeteredCall::begin(MethodKind::Command, command).end(MethodOutcome::Denied);
             self.note_failure();
         }
         is_allowed

@@ -287,7 +287,8 @@ impl fmt::Display for Versions {
         let Versions { program, protocol, data_format, service, .. } = self;
         write!(
             f,
-            "framework {}, protocol {protocol}, data format {data_format}, service version {service}",
+            "framework {}, protocol {protocol}, data format {data_format}, \
+             service version {service}",
             program.escape_debug()
         )
     }
