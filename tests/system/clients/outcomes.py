@@ -68,7 +68,7 @@ CASES = [
     ("send", ["unknown", "refuses", "ok"], "Rejected", [2]),
     ("send", ["no method", "refuses", "ok"], "Rejected", [2]),
     ("send", ["no method", "too new", "ok"], "Unavailable", [2]),
-    ("send", ["unknown", "too new", "ok"], "Unavailable", [2]),
+    ("send", ["unknown", "too new", "ok"], "OutcomeUnknown", [2]),
     ("send", ["no method", "no quorum"], "Unavailable", []),
     ("send", ["dies", "no method", "no path"], "OutcomeUnknown", []),
     ("send", ["paused", "no argument"], "OutcomeUnknown", []),

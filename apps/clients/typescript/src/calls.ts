@@ -237,7 +237,12 @@ export class Call<T> {
     this.#failures.set(attempt.address, { notBefore: now + pause, failure });
     // All nodes share the cluster's version. A further attempt could only lose its answer, and
     // leave the outcome unknown.
-    if (failure.code === "too_new") throw new Unavailable(failure.text, failure.code);
+    if (failure.code === "too_new") {
+      // An earlier attempt may wait at another node until the cluster has that version.
+      const { key } = this.request;
+      if (key !== undefined && this.#hasOpenAttempt()) throw new OutcomeUnknown(failure.text, key);
+      throw new Unavailable(failure.text, failure.code);
+    }
     const denies = (address: Address): boolean =>
       this.#failures?.get(address)?.failure.kind === "denied";
     if (kind === "final" || this.nodes.addresses.every(denies)) {

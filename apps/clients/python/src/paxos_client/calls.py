@@ -213,6 +213,9 @@ class Call:
         # All nodes share the cluster's version. A further attempt could only lose its answer, and
         # leave the outcome unknown.
         if failure.code == "too_new":
+            # An earlier attempt may wait at another node until the cluster has that version.
+            if self.request.key is not None and self.has_open_attempt():
+                raise OutcomeUnknown(failure.text, self.request.key)
             raise Unavailable(failure.text, failure.code)
         denials = sum(other.kind is Kind.DENIED for other in self.failures.values())
         if failure.kind is Kind.FINAL or denials == len(self.nodes.addresses):
