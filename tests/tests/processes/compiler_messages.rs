@@ -15,19 +15,25 @@ const IMPORTS: &str = "
 
 /// The errors in some statements. Lines of source code are left out, so that they match no remedy.
 fn errors(statements: &str) -> String {
+    let text = compile(&format!("{IMPORTS} fn check(node: NodeOf<Sql>) {{\n{statements};\n}}"));
+    let is_source = |line: &str| line.trim_start().starts_with(|c: char| c.is_ascii_digit());
+    text.lines().filter(|line| !is_source(line)).collect::<Vec<_>>().join("\n")
+}
+
+/// All that the compiler says about a library with this source.
+pub fn compile(source: &str) -> String {
     let folder = tempfile::tempdir().unwrap();
     let output = Command::new(std::env::var_os("RUSTC").unwrap_or("rustc".into()))
         .args(["-", "--edition=2024", "--crate-type=lib", "--emit=metadata", "-Awarnings"])
         .args(rustc_flags())
         .arg("--out-dir")
         .arg(folder.path())
-        .write_stdin(format!("{IMPORTS} fn check(node: NodeOf<Sql>) {{\n{statements};\n}}"))
+        .write_stdin(source)
         .output()
         .unwrap();
     let text = String::from_utf8(output.stderr).unwrap();
     assert_eq!(output.status.success(), text.is_empty(), "{text}");
-    let is_source = |line: &str| line.trim_start().starts_with(|c: char| c.is_ascii_digit());
-    text.lines().filter(|line| !is_source(line)).collect::<Vec<_>>().join("\n")
+    text
 }
 
 /// With `wrong` in place of `$`, the first error has the remedy. With `right`, there is none.

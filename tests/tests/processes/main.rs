@@ -2,6 +2,8 @@
 //! threads busy.
 #![allow(clippy::unwrap_used, reason = "a test may fail anywhere")]
 
+mod actor_calls;
+mod actor_mistakes;
 mod addresses;
 mod backup_faults;
 mod backup_follow;

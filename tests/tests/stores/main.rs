@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, reason = "a test may fail anywhere")]
 
 mod access;
+mod actors;
 mod conversion;
 mod failing_hooks;
 #[path = "../processes/http_client.rs"]

@@ -24,6 +24,7 @@ use super::club::{Club, Command, OwnDatabase};
 use super::nodes::{
     HttpSender, NO_ANSWER, NODE_TOKEN, Nodes, WITNESS, news, post, query, settled, until,
 };
+use crate::actors::seats::Seats;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum OpenTo {
@@ -97,6 +98,16 @@ pub const PATHS: [(&str, &str, Option<&str>, OpenTo); 16] = [
     ("HEAD /metrics", "", None, Monitors),
     ("GET /livez", "", None, All),
     ("GET /readyz", "", None, All),
+];
+
+/// The same for an actor. The rule of `clear` admits only admins; the rest admit all.
+const METHOD_PATHS: [(&str, &str, Option<&str>, OpenTo); 6] = [
+    ("POST /v1/command/book", r#"{"holder":"","seats":[]}"#, None, MembersExceptUsers),
+    ("POST /v1/command/clear", "", None, Admins),
+    ("POST /v1/query/who", "", Some("result"), MembersExceptUsers),
+    ("GET /v1/query/who", "", Some("result"), MembersExceptUsers),
+    ("POST /holders/ada/seats", r#"{"seats":[]}"#, None, Members),
+    ("GET /seats/caller", "", Some("result"), Members),
 ];
 
 /// No call of an admin changes the cluster.
@@ -211,6 +222,33 @@ async fn each_path_and_each_call_admits_only_its_callers() {
     nodes.stop().await;
 }
 
+#[tokio::test]
+async fn each_path_of_a_method_admits_only_its_callers() {
+    let nodes = Nodes::start::<Seats>(identity).await;
+    for (way, identity) in CALLERS {
+        let Http(sender) = way else { continue };
+        for path in METHOD_PATHS {
+            try_path(&nodes, 1, (sender, identity, true), path).await;
+        }
+    }
+    nodes.stop().await;
+}
+
+#[tokio::test]
+async fn the_named_paths_follow_the_generic_ones() {
+    let (Http(ada), _) = ADA else { unreachable!() };
+    let nodes = Nodes::start::<Seats>(NodeBuilder::generic_routes_for_users).await;
+    assert_eq!(nodes.http(1, ada, "GET /v1/query/who", "").await.status, 200);
+    assert_eq!(nodes.http(1, ada, "POST /v1/command/clear", "").await.status, 403);
+    nodes.stop().await;
+    let nodes = Nodes::start::<Seats>(NodeBuilder::without_generic_routes).await;
+    for (request, body, _, open_to) in METHOD_PATHS {
+        let status = nodes.http(1, HttpSender(Some("admin"), ""), request, body).await.status;
+        assert_eq!(status, if open_to == Members { 200 } else { 404 }, "{request}");
+    }
+    nodes.stop().await;
+}
+
 /// actix-web cannot list its routes, so this reads them from the source.
 #[test]
 fn the_table_has_every_path_of_the_server() {
@@ -221,14 +259,21 @@ fn the_table_has_every_path_of_the_server() {
     let code = code.replace("event_route::PATH", "/v1/events");
     assert!(!code.contains(".service("), "this test finds only calls of `route`");
     // The variable `path` is a route of the service.
-    let routes =
-        code.split(".route(").skip(1).filter(|rest| !rest.starts_with("&path,")).map(|rest| {
+    let routes = code
+        .split(".route(")
+        .skip(1)
+        .filter(|rest| !rest.trim_start_matches('&').starts_with("path,"))
+        .map(|rest| {
             let (path, method) = rest.split('(').next().unwrap().split_once(',').unwrap();
-            format!("{} {}", method.to_uppercase(), path.trim_matches('"').replace("{number}", "0"))
+            let path = path.trim_matches('"').replace("{number}", "0");
+            let path = path.replace("command/{name}", "command/book").replace("{name}", "who");
+            format!("{} {path}", method.to_uppercase())
         });
     let further = ["GET /me", "GET /news", "HEAD /metrics"].map(str::to_owned);
     let table = PATHS.map(|(request, ..)| request.split('?').next().unwrap().to_owned());
-    assert_eq!(routes.chain(further).collect::<BTreeSet<_>>(), table.into());
+    let of_methods = METHOD_PATHS.iter().filter(|(.., open_to)| *open_to == MembersExceptUsers);
+    let table = table.into_iter().chain(of_methods.map(|(request, ..)| (*request).to_owned()));
+    assert_eq!(routes.chain(further).collect::<BTreeSet<_>>(), table.collect());
 }
 
 fn text_of_files(path: &Path) -> String {

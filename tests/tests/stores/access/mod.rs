@@ -3,6 +3,6 @@
 mod club;
 mod doors;
 mod loopback;
-mod nodes;
+pub mod nodes;
 mod replays;
 mod rights;

@@ -1,4 +1,4 @@
-//! Two voters and a witness of the club in this process, and the ways to call them.
+//! Two voters and a witness in this process, and the ways to call them.
 
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
@@ -10,7 +10,7 @@ use std::time::Duration;
 use actix_web::HttpResponse;
 use actix_web::web::get;
 use paxos_actors::client::{ClientConfig, ClientError, Credentials, ReadLevel, TopicFilter};
-use paxos_actors::config::ClusterFile;
+use paxos_actors::config::{ClusterFile, StartError};
 use paxos_actors::http::{HttpCaller, HttpError, HttpLogin, Routes};
 use paxos_actors::internal::load_authority;
 use paxos_actors::node::bootstrap::{InitOptions, init};
@@ -129,6 +129,30 @@ impl Nodes {
         self.handles[index] = change(self.builder(node)).spawn().await.unwrap();
     }
 
+    /// Stops a node, and starts it with another program.
+    pub async fn try_restart<S: StateMachine>(&mut self, node: u64) -> Result<(), StartError> {
+        self.handle(node).stop().await;
+        self.handles[node as usize - 1] = self.builder::<S>(node).spawn().await?;
+        Ok(())
+    }
+
+    pub async fn lead_by(&self, node: u64) {
+        let admin = self.remote(node, "admin");
+        until(async || {
+            let leader = admin.leader().await.ok()?;
+            if leader != NodeId(node) {
+                let at_leader = self.remote(leader.0, "admin");
+                at_leader.transfer(leader, Some(NodeId(node))).await.ok()?;
+            }
+            (leader == NodeId(node)).then_some(())
+        })
+        .await;
+    }
+
+    pub fn handle(&self, node: u64) -> &NodeHandle {
+        &self.handles[node as usize - 1]
+    }
+
     pub async fn stop(self) {
         self.handles.iter().for_each(NodeHandle::abort);
         for node in &self.handles {
@@ -186,6 +210,20 @@ impl Nodes {
         request: &str,
         body: &str,
     ) -> HttpAnswer {
+        until(async || {
+            let answer = self.http_once(node, sender, request, body).await;
+            (![429, 503, 504].contains(&answer.status)).then_some(answer)
+        })
+        .await
+    }
+
+    pub async fn http_once(
+        &self,
+        node: u64,
+        sender: HttpSender<'_>,
+        request: &str,
+        body: &str,
+    ) -> HttpAnswer {
         let HttpSender(folder, headers) = sender;
         let address = self.handles[node as usize - 1].http_address().unwrap();
         let tls = Arc::new(self.tls(folder));
@@ -200,11 +238,7 @@ impl Nodes {
             let tls = ClientConnection::new(tls, "127.0.0.1".try_into().unwrap()).unwrap();
             HttpAnswer::to(&text, StreamOwned::new(tls, stream))
         };
-        until(async || {
-            let answer = spawn_blocking(send.clone()).await.unwrap();
-            (![429, 503, 504].contains(&answer.status)).then_some(answer)
-        })
-        .await
+        spawn_blocking(send).await.unwrap()
     }
 
     fn builder<S: StateMachine>(&self, node: u64) -> NodeBuilder<S> {

@@ -1,0 +1,6 @@
+//! Actors in memory and on both stores: in the test kit, in nodes, and across changes.
+
+mod changes;
+mod kit;
+mod nodes;
+pub mod seats;
