@@ -4,14 +4,44 @@
 #[allow(dead_code, reason = "its main is not called here")]
 mod example;
 
-use example::{Command, Notes};
+use example::{Notes, Tenants, TooLong, calls};
 use paxos_sqlite::SqlService;
+use paxos_testkit::{DENIED, Local};
+
+fn write(text: &str) -> calls::Write {
+    calls::Write { text: text.into(), keep_seconds: None }
+}
+
+#[test]
+fn a_tenant_reads_the_notes_of_another_only_while_they_are_shared() {
+    let mut notes = Local::<Tenants>::new();
+    let read = || calls::Notes { owner: "ada".into() };
+    assert_eq!(notes.send_as("user/ada", write("tea")), Ok(1));
+    assert_eq!(notes.send_as("user/ada", write(&"x".repeat(2001))), Err(TooLong { bytes: 2001 }));
+    assert_eq!(notes.try_send_as("user/bob", read()), Err(DENIED.into()));
+    assert_eq!(notes.send_as("user/ada", calls::Share { tenant: "bob".into() }), Ok(1));
+    assert_eq!(notes.send_as("user/bob", read()), ["tea"]);
+    notes.send_as("user/ada", calls::Revoke { tenant: "bob".into() });
+    assert_eq!(notes.try_send_as("user/bob", read()), Err(DENIED.into()));
+}
+
+#[test]
+fn tenants_cannot_purge_or_reach_the_tokens() {
+    let mut notes = Local::<Tenants>::new();
+    let set_token = || calls::SetToken { tenant: "ada".into(), sha256: Some("hash".into()) };
+    let look_up = || calls::Tenant { sha256: "hash".into() };
+    notes.send_as("admin/root", set_token());
+    assert_eq!(notes.send_as("app", look_up()), Some("ada".into()));
+    assert_eq!(notes.try_send_as("user/bob", set_token()), Err(DENIED.into()));
+    assert_eq!(notes.try_send_as("user/bob", look_up()), Err(DENIED.into()));
+    assert_eq!(notes.try_send_as("user/bob", calls::Purge), Err(DENIED.into()));
+}
 
 #[test]
 fn revocations_and_purges_do_not_count_as_new_data() {
-    assert!(Notes::adds_data(&Command::Write { text: "tea".into(), keep_seconds: None }));
-    assert!(Notes::adds_data(&Command::Share { reader: "bob".into() }));
-    assert!(!Notes::adds_data(&Command::Revoke { reader: "bob".into() }));
-    assert!(!Notes::adds_data(&Command::Purge));
-    assert!(!Notes::adds_data(&Command::SetToken { tenant: "bob".into(), sha256: None }));
+    assert!(Notes::adds_data(&write("tea").into()));
+    assert!(Notes::adds_data(&calls::Share { tenant: "bob".into() }.into()));
+    assert!(!Notes::adds_data(&calls::Revoke { tenant: "bob".into() }.into()));
+    assert!(!Notes::adds_data(&calls::Purge.into()));
+    assert!(!Notes::adds_data(&calls::SetToken { tenant: "bob".into(), sha256: None }.into()));
 }
