@@ -2,27 +2,27 @@
 
 use std::collections::BTreeMap;
 
-use paxos_actors::{Context, Encoding, StateMachine};
-use serde::{Deserialize, Serialize};
+use paxos_app::{actor, data};
 
 /// A map of strings in memory.
-#[derive(Default, Serialize, Deserialize)]
+#[data]
+#[derive(Default)]
 pub struct MapStore(pub BTreeMap<String, String>);
 
-impl StateMachine for MapStore {
-    const NAME: &'static str = "store";
-    const ENCODING: Encoding = Encoding::SelfDescribing;
+#[actor(name = "store")]
+impl MapStore {
+    #[hook]
     const STREAMS_SNAPSHOTS: bool = true;
-    type Command = (String, String);
-    type Reply = Option<String>;
-    type Query = String;
-    type Answer = Option<String>;
 
-    fn apply(&mut self, _: &mut Context<'_>, (key, value): (String, String)) -> Option<String> {
+    /// Sets a key, and returns its old value.
+    #[command]
+    fn put(&mut self, key: String, value: String) -> Option<String> {
         self.0.insert(key, value)
     }
 
-    fn query(&self, key: String) -> Option<String> {
+    /// Returns the value of a key.
+    #[query]
+    fn get(&self, key: String) -> Option<String> {
         self.0.get(&key).cloned()
     }
 }

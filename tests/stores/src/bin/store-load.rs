@@ -17,7 +17,7 @@ use paxos_actors::config::ClusterFile;
 use paxos_core::{Random, ReadLevel};
 use paxos_net::{Client, ClientConfig};
 use paxos_sqlite::SqlStore;
-use paxos_test_stores::map::MapStore;
+use paxos_test_stores::map::{MapStore, MapStoreAnswer, calls};
 use serde_json::json;
 use sql::{SqlCommand, SqlText, SqlValue};
 use tokio::task::{JoinSet, LocalSet};
@@ -188,10 +188,12 @@ async fn call(client: &Client, options: &LoadOptions, key: String, random: &mut 
 
 async fn call_map(client: &Client, options: &LoadOptions, key: String, random: &mut Random) {
     if options.gets.is_some() {
-        let read = client.query_as::<MapStore>(&key, ReadLevel::Linearizable).await;
-        return assert!(read.expect("the cluster answers").answer.is_some());
+        let get = calls::Get { key }.into();
+        let read = client.query_as::<MapStore>(&get, ReadLevel::Linearizable).await;
+        let answer = read.expect("the cluster answers").answer;
+        return assert!(matches!(answer, MapStoreAnswer::Get(Some(_))));
     }
-    let put = (key, random_text(random, options.value_bytes));
+    let put = calls::Put { key, value: random_text(random, options.value_bytes) }.into();
     client.execute_as::<MapStore>(&put).await.expect("the cluster answers");
 }
 

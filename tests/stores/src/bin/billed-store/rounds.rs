@@ -13,7 +13,7 @@ use paxos_actors::client::Credentials;
 use paxos_actors::config::ClusterFile;
 use paxos_core::{Random, ReadLevel};
 use paxos_net::{Client, ClientConfig};
-use paxos_test_stores::map::MapStore;
+use paxos_test_stores::map::{MapStore, MapStoreAnswer, calls};
 use tokio::sync::Barrier;
 use tokio::task::{JoinSet, LocalSet, spawn_blocking};
 
@@ -78,7 +78,7 @@ impl Caller {
     async fn put(&self, key: String) {
         let value = key.repeat(VALUE_BYTES / key.len());
         let done = if self.is_map {
-            self.client.execute_as::<MapStore>(&(key, value)).await.map(drop)
+            self.client.execute_as::<MapStore>(&calls::Put { key, value }.into()).await.map(drop)
         } else {
             let put = StoreCommand::Put { key, value };
             self.client.execute_as::<OnDisk<Store>>(&put).await.map(drop)
@@ -89,7 +89,8 @@ impl Caller {
     async fn get(&self, key: String) {
         let level = ReadLevel::Linearizable;
         let is_found = if self.is_map {
-            self.client.query_as::<MapStore>(&key, level).await.map(|read| read.answer.is_some())
+            let read = self.client.query_as::<MapStore>(&calls::Get { key }.into(), level).await;
+            read.map(|read| matches!(read.answer, MapStoreAnswer::Get(Some(_))))
         } else {
             let query = StoreQuery::Get { key };
             let read = self.client.query_as::<OnDisk<Store>>(&query, level).await;

@@ -12,7 +12,7 @@ use paxos_actors::NodeId;
 use paxos_actors::client::{Credentials, ReadLevel};
 use paxos_actors::config::ClusterFile;
 use paxos_net::{Client, ClientConfig};
-use paxos_test_stores::map::MapStore;
+use paxos_test_stores::map::{MapStore, calls};
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
@@ -89,9 +89,10 @@ impl Measurement {
     async fn longest_put(self, client: Client, first: usize) -> Duration {
         let mut longest = Duration::ZERO;
         for index in (first..self.entries * self.rounds).step_by(WRITERS) {
-            let entry = self.entry(index % self.entries);
+            let (key, value) = self.entry(index % self.entries);
+            let put = calls::Put { key, value }.into();
             let sent = Instant::now();
-            client.execute_as::<MapStore>(&entry).await.expect("the cluster answers");
+            client.execute_as::<MapStore>(&put).await.expect("the cluster answers");
             longest = longest.max(sent.elapsed());
         }
         longest
@@ -106,10 +107,11 @@ impl Measurement {
 }
 
 async fn longest_read(client: Client, key: String) -> Duration {
+    let get = calls::Get { key }.into();
     let mut longest = Duration::ZERO;
     while !HAS_WRITTEN.load(Ordering::Relaxed) {
         let sent = Instant::now();
-        client.query_as::<MapStore>(&key, ReadLevel::Linearizable).await.expect("the node answers");
+        client.query_as::<MapStore>(&get, ReadLevel::Linearizable).await.expect("the node answers");
         longest = longest.max(sent.elapsed());
         tokio::time::sleep(READ_PAUSE).await;
     }
