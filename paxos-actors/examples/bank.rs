@@ -1,4 +1,4 @@
-//! Version 1 of the tutorial's bank, inside an actix-web application. Run it with
+//! A bank like that of the tutorial, inside an actix-web application. Run it with
 //! `cargo run --example bank --`:
 //!
 //! ```text
@@ -15,64 +15,48 @@ use actix_web::web::{Bytes, Data, get, put};
 use actix_web::{App, HttpResponse, HttpServer, web};
 use paxos_actors::http::HttpError;
 use paxos_actors::node::bootstrap::{InitOptions, init};
-use paxos_actors::service::IdempotencyKey;
-use paxos_actors::{ClientOf, Context, Encoding, Node, NodeId, StateMachine};
-use serde::{Deserialize, Serialize};
+use paxos_actors::{ClientOf, Node, NodeId, actor, data};
 
 /// The balance of each account.
-#[derive(Default, Serialize, Deserialize)]
+#[data]
+#[derive(Default)]
 pub struct Bank {
     balances: BTreeMap<String, u64>,
 }
 
-/// Changes the balances.
-#[derive(Serialize, Deserialize)]
-pub enum Command {
-    /// Moves money, if the payer has enough.
-    Pay(Transfer),
-}
-
 /// An amount, its payer and its receiver.
-#[derive(Serialize, Deserialize)]
+#[data]
 pub struct Transfer {
     from: String,
     to: String,
     amount: u32,
 }
 
-impl Bank {
-    /// Ada begins with all the money.
-    fn balance(&self, account: &str) -> u64 {
-        let initial = if account == "ada" { 100 } else { 0 };
-        self.balances.get(account).copied().unwrap_or(initial)
-    }
-
-    /// Returns whether the payer had enough.
-    fn pay(&mut self, Transfer { from, to, amount }: Transfer) -> bool {
-        let Some(rest) = self.balance(&from).checked_sub(amount.into()) else { return false };
-        self.balances.insert(from, rest);
-        let sum = self.balance(&to) + u64::from(amount);
-        self.balances.insert(to, sum);
-        true
-    }
+/// The payer has less than the amount.
+#[data]
+pub struct TooLittle {
+    balance: u64,
 }
 
-impl StateMachine for Bank {
-    const NAME: &'static str = "bank";
-    const ENCODING: Encoding = Encoding::SelfDescribing;
-    type Command = Command;
-    type Reply = bool;
-    type Query = String;
-    type Answer = u64;
-
-    fn apply(&mut self, _: &mut Context<'_>, command: Command) -> bool {
-        match command {
-            Command::Pay(transfer) => self.pay(transfer),
-        }
+#[actor(name = "bank")]
+impl Bank {
+    /// Moves money, and returns what the payer has left.
+    #[command]
+    fn pay(&mut self, transfer: Transfer) -> Result<u64, TooLittle> {
+        let Transfer { from, to, amount } = transfer;
+        let balance = self.balance(from.clone());
+        let rest = balance.checked_sub(amount.into()).ok_or(TooLittle { balance })?;
+        self.balances.insert(from.clone(), rest);
+        let sum = self.balance(to.clone()) + u64::from(amount);
+        self.balances.insert(to, sum);
+        Ok(self.balance(from))
     }
 
-    fn query(&self, account: String) -> u64 {
-        self.balance(&account)
+    /// Returns the balance. Ada begins with all the money.
+    #[query]
+    fn balance(&self, account: String) -> u64 {
+        let initial = if account == "ada" { 100 } else { 0 };
+        self.balances.get(&account).copied().unwrap_or(initial)
     }
 }
 
@@ -80,10 +64,11 @@ async fn balance(
     client: Data<ClientOf<Bank>>,
     account: web::Path<String>,
 ) -> actix_web::Result<HttpResponse> {
-    Ok(HttpResponse::Ok().json(client.query(&account).await.map_err(HttpError::from)?))
+    let balance = client.send(calls::Balance { account: account.into_inner() }).await;
+    Ok(HttpResponse::Ok().json(balance.map_err(HttpError::from)?))
 }
 
-/// Pays, and answers with the present balance of the payer.
+/// Pays, and answers with what the payer has left.
 ///
 /// The id in the path makes it safe to repeat a payment within an hour, also at another node.
 async fn pay(
@@ -91,14 +76,13 @@ async fn pay(
     id: web::Path<String>,
     body: Bytes,
 ) -> actix_web::Result<HttpResponse> {
-    let transfer: Transfer = serde_json::from_slice(&body)?;
-    let payer = transfer.from.clone();
-    let key = IdempotencyKey::new(&id, &body);
-    let paid = client.execute_once(key, &Command::Pay(transfer)).await.map_err(HttpError::from)?;
-    if !paid {
-        return Err(HttpError::rejected(&format!("{payer} has too little money")).into());
+    let transfer = serde_json::from_slice(&body)?;
+    match client.send_once(&id, calls::Pay { transfer }).await.map_err(HttpError::from)? {
+        Ok(rest) => Ok(HttpResponse::Ok().json(rest)),
+        Err(TooLittle { balance }) => {
+            Err(HttpError::rejected(&format!("the payer has only {balance}")).into())
+        }
     }
-    Ok(HttpResponse::Ok().json(client.query(&payer).await.map_err(HttpError::from)?))
 }
 
 /// Runs a node and a web server until one of them stops.
