@@ -96,8 +96,8 @@ pub use crate::service::replica::{Applied, Outcome, Replica};
 pub use crate::service::snapshot_schedule::SnapshotSchedule;
 pub use crate::service::state_stream::read_state;
 pub use crate::service::values::{
-    check_query_version, decode_request, decode_result, encode_answer, encode_request,
-    fingerprint_of,
+    check_query_version, decode_new_request, decode_request, decode_result, encode_answer,
+    encode_request, fingerprint_of,
 };
 pub use crate::upkeep::announcer::Announcer;
 pub use crate::upkeep::comparison::ComparisonStatus;

@@ -8,7 +8,8 @@ use std::marker::PhantomData;
 
 use bytes::Bytes;
 use paxos_core::internal::{
-    ActorTable, MethodKind, check_query_version, decode_request, encode_answer, marks,
+    ActorTable, MethodKind, check_query_version, decode_new_request, decode_request, encode_answer,
+    marks,
 };
 use paxos_core::{
     Access, AccessContext, Context, Encoding, RestoreError, SessionId, StateMachine, Time,
@@ -58,7 +59,7 @@ impl<D: DiskStateMachine> OnDisk<D> {
         let reader = database.typed::<D>().ok()?.reader()?;
         let has_rule = reader.has_rule;
         let mut encoded = DatabaseReader::new(reader.limits, move |context, bytes: Bytes| {
-            let query = decode_request::<Self, D::Query>(&bytes).and_then(|query| {
+            let query = decode_new_request::<Self, D::Query>(&bytes).and_then(|query| {
                 check_query_version::<Self>(&query, context.version).map(|()| query)
             });
             let query = match query {

@@ -18,6 +18,9 @@ use super::survey::WrappedNil;
 /// Values with up to this many levels need no check of the stack.
 const SHALLOW: usize = 16;
 
+/// The depth of the fields of the outermost variant: the enum, and its struct.
+const ARGUMENT_DEPTH: usize = 2;
+
 /// Without optimisation, one level of a large enum can take many kilobytes of the stack.
 #[cold]
 fn with_enough_stack<T>(visit: impl FnOnce() -> T) -> T {
@@ -58,6 +61,8 @@ pub(super) struct Seen<'de> {
     pub(super) ignored_with_content: Ignored<'de>,
     /// Also those with entries that are all empty, such as `{"ada": 0}`.
     pub(super) ignored_with_entries: Ignored<'de>,
+    /// The name of an ignored field of the outermost variant, whatever its content.
+    pub(super) ignored_argument: Option<&'de str>,
     /// A part was read without its type. serde may have ignored fields of it later.
     pub(super) has_buffered: bool,
 }
@@ -217,6 +222,9 @@ impl<'de, D: Deserializer<'de>> Deserializer<'de> for Guarded<'_, '_, 'de, D> {
         if content > before.content || collections > before.collections {
             seen.ignored_with_entries =
                 Ignored { count: seen.ignored_with_entries.count + 1, last };
+        }
+        if self.guard.depth.get() == ARGUMENT_DEPTH {
+            seen.ignored_argument = Some(last);
         }
         self.guard.seen.set(seen);
         Ok(value)

@@ -114,12 +114,23 @@ fn split_header(bytes: &[u8]) -> postcard::Result<(Vec<WrappedNil>, &[u8])> {
     }
 }
 
+/// What happens to a field of the outermost variant that the type lacks.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum UnknownArguments {
+    IgnoredIfEmpty,
+    Refused,
+}
+
 /// Decodes a command or a query. A field that `T` lacks must be empty: `None`, zero, false, or
 /// without elements. So a newer program can use an older one as long as it needs no new field.
 pub(crate) fn decode_request<T: Serialize + DeserializeOwned>(
     bytes: &[u8],
+    arguments: UnknownArguments,
 ) -> Result<T, EncodingError> {
     let (value, seen) = decode::<T>(bytes, DEPTH_MAX)?;
+    if arguments == UnknownArguments::Refused && seen.ignored_argument.is_some() {
+        return Err(unknown::<T>(seen.ignored_argument));
+    }
     check_ignored(&value, seen, |seen| seen.ignored_with_content)?;
     if seen.has_buffered {
         check_nothing_dropped::<T>(bytes, &encode(&value, STATE_DEPTH_MAX)?)?;

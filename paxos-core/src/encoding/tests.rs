@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::layout::{FieldCounts, TypeLayout};
+use super::self_describing::UnknownArguments::IgnoredIfEmpty;
 use super::survey::{ContentHash, Survey};
 use super::{DEPTH_MAX, Encoding, compact, marks, self_describing, stream};
 
@@ -73,7 +74,7 @@ proptest! {
         let survey = Survey::with_hash(&value, Encoding::SelfDescribing, DEPTH_MAX).unwrap();
         let content = self_describing::read_content(stream::input(&mut &bytes[..], u64::MAX));
         prop_assert_eq!(content, Some(survey.content));
-        prop_assert_eq!(self_describing::decode_request(&bytes), Ok(value));
+        prop_assert_eq!(self_describing::decode_request(&bytes, IgnoredIfEmpty), Ok(value));
     }
 
     #[test]
@@ -84,7 +85,7 @@ proptest! {
     ) {
         let mut bytes = named(&Some(value));
         *at.get_mut(&mut bytes[marks::SELF_DESCRIBING.len()..]) = byte;
-        if let Ok(decoded) = self_describing::decode_request::<Option<Value>>(&bytes) {
+        if let Ok(decoded) = self_describing::decode_request::<Option<Value>>(&bytes, IgnoredIfEmpty) {
             prop_assert_eq!(Encoding::decode(&named(&decoded)), Ok(decoded));
         }
     }
@@ -115,7 +116,7 @@ fn nesting_is_limited_in_both_encodings() {
     let arrays = [&marks::SELF_DESCRIBING[..], &[0], &[0x91; 20_000], &[0]].concat();
     let somes = [&marks::SELF_DESCRIBING[..], &[1, 0, 0xff, 0xff, 0x7f, 0xc0]].concat();
     for bytes in [arrays, somes] {
-        let error = self_describing::decode_request::<Value>(&bytes).unwrap_err();
+        let error = self_describing::decode_request::<Value>(&bytes, IgnoredIfEmpty).unwrap_err();
         assert!(error.to_string().contains("256 levels"), "{error}");
     }
 }
@@ -134,11 +135,17 @@ fn a_request_may_have_an_unknown_field_only_if_it_is_empty() {
         [(json!(0), true), (json!({"a": [null, ""]}), true), (json!([7]), false)]
     {
         let bytes = named(&json!({"note": 1, "extra": extra}));
-        assert_eq!(self_describing::decode_request::<Job>(&bytes).is_ok(), is_accepted);
+        assert_eq!(
+            self_describing::decode_request::<Job>(&bytes, IgnoredIfEmpty).is_ok(),
+            is_accepted
+        );
         assert!(Encoding::decode::<Job>(&bytes).unwrap_err().to_string().contains("`extra`"));
         assert!(Encoding::decode_known::<Job>(&bytes).is_ok());
         let flat = named(&json!({"id": 1, "extra": extra}));
-        assert_eq!(self_describing::decode_request::<Flat>(&flat).is_ok(), is_accepted);
+        assert_eq!(
+            self_describing::decode_request::<Flat>(&flat, IgnoredIfEmpty).is_ok(),
+            is_accepted
+        );
     }
 }
 

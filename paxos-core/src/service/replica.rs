@@ -62,7 +62,7 @@ use crate::service::rejection::Rejection;
 use crate::service::sessions::{Admission, Sessions};
 use crate::service::snapshot_schedule::bytes_of;
 use crate::service::state_machine::{Context, StateMachine};
-use crate::service::values::{decode_request, encode_result};
+use crate::service::values::{decode_new_request, encode_result};
 
 /// The replicated state: a state machine, client sessions, memberships and replicated time.
 ///
@@ -249,7 +249,7 @@ impl<S: StateMachine> Replica<S> {
     /// # Errors
     /// [`Rejection::NotACommand`], [`Rejection::Unreadable`] or [`Rejection::TooNew`].
     pub fn check_command(bytes: &[u8], version: u32) -> Result<(), Rejection> {
-        let command = decode_request::<S, S::Command>(bytes)?;
+        let command = decode_new_request::<S, S::Command>(bytes)?;
         let needs = S::introduced_in(&command);
         if needs > version { Err(Rejection::TooNew { needs, runs: version }) } else { Ok(()) }
     }

@@ -7,6 +7,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::encoding::json::to_json;
+use crate::encoding::self_describing::UnknownArguments;
 use crate::encoding::survey::{ContentHash, Survey};
 use crate::encoding::{DEPTH_MAX, Encoding, EncodingError, compact, marks, self_describing};
 use crate::service::rejection::Rejection;
@@ -27,19 +28,42 @@ pub fn encode_request<S: StateMachine, T: Serialize>(
     }
 }
 
-/// Decodes a command or query of `S` that comes from a client.
+/// Decodes a command or query of `S`.
 ///
 /// # Errors
 /// [`Rejection::Unreadable`], or [`Rejection::NotACommand`] if the reason is not known.
 pub fn decode_request<S: StateMachine, T: Serialize + DeserializeOwned>(
     bytes: &[u8],
 ) -> Result<T, Rejection> {
+    decode_with::<S, T>(bytes, UnknownArguments::IgnoredIfEmpty)
+}
+
+/// Like [`decode_request`], for a request that no node has accepted yet.
+///
+/// An actor omits a new argument that is `None`. So one that arrives is filled, also with zero, and
+/// a program that ignored it would get another result than a newer one.
+///
+/// # Errors
+/// See [`decode_request`].
+pub fn decode_new_request<S: StateMachine, T: Serialize + DeserializeOwned>(
+    bytes: &[u8],
+) -> Result<T, Rejection> {
+    match S::ACTOR {
+        Some(_) => decode_with::<S, T>(bytes, UnknownArguments::Refused),
+        None => decode_request::<S, T>(bytes),
+    }
+}
+
+fn decode_with<S: StateMachine, T: Serialize + DeserializeOwned>(
+    bytes: &[u8],
+    arguments: UnknownArguments,
+) -> Result<T, Rejection> {
     let decoded = if Encoding::of(bytes).is_compact() {
         compact::decode_all(bytes, DEPTH_MAX)
     } else if const { S::ENCODING.is_compact() } {
         return Err(Rejection::NotACommand);
     } else {
-        self_describing::decode_request(bytes)
+        self_describing::decode_request(bytes, arguments)
     };
     decoded.map_err(|error| {
         if error.is_foreign() {

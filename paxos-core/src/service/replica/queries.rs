@@ -9,7 +9,7 @@ use crate::service::access::{Access, AccessContext};
 use crate::service::events::TopicFilter;
 use crate::service::rejection::Rejection;
 use crate::service::state_machine::StateMachine;
-use crate::service::values::{check_query_version, decode_request, encode_answer};
+use crate::service::values::{check_query_version, decode_new_request, encode_answer};
 
 impl<S: StateMachine> Replica<S> {
     /// Answers an encoded query, for a caller with an empty identity.
@@ -40,7 +40,7 @@ impl<S: StateMachine> Replica<S> {
         // No other program reads a query, so its encoding need not wait for the cluster.
         self.accepted_encodings().check(bytes, u32::MAX)?;
         let caller = self.caller(identity);
-        let query = decode_request::<S, _>(bytes)?;
+        let query = decode_new_request::<S, _>(bytes)?;
         check_query_version::<S>(&query, caller.version)?;
         if !self.machine.allows(caller, Access::Query(&query)) {
             return Ok(marks::denial().into());
