@@ -269,7 +269,6 @@ impl Gauges {
         self.apply.lock().hook_findings.clone()
     }
 
-    /// A fetched snapshot has replaced the state.
     pub(crate) fn calls(&self) -> &Arc<CallMeter> {
         &self.calls
     }
@@ -282,6 +281,7 @@ impl Gauges {
         self.apply.lock().of_service.clone()
     }
 
+    /// A fetched snapshot has replaced the state.
     pub(crate) fn count_restore(&self) {
         self.apply.lock().restores += 1;
     }

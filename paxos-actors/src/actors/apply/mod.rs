@@ -36,6 +36,9 @@ const PROGRESS_DELAY: Duration = Duration::from_millis(10);
 /// A snapshot that failed for lack of disk space is created or fetched again after this time.
 const SPACE_RETRY: Duration = Duration::from_secs(10);
 
+/// Slow gauges rest this many times as long as they have run, so that commands keep their time.
+const GAUGE_REST: u32 = 20;
+
 /// Owns the mailbox and the timers of an [`Applier`], and groups its reports.
 pub(crate) struct ApplyActor {
     /// It is dropped before the replica, which the threads of its store may read.
@@ -45,6 +48,8 @@ pub(crate) struct ApplyActor {
     counted: usize,
     /// When [`ApplyActor::send_delayed_reports`] is due.
     report_at: Option<Time>,
+    /// The gauges of the service do not run before this time.
+    gauges_at: Time,
     has_ended: bool,
     router: SharedRouter,
 }
@@ -61,8 +66,15 @@ impl ApplyActor {
         if let Some(actor) = router.setup.actor {
             router.gauges.calls().declare(actor);
         }
-        let mut actor =
-            ApplyActor { node, applier, counted: 0, report_at: None, has_ended: false, router };
+        let mut actor = ApplyActor {
+            node,
+            applier,
+            counted: 0,
+            report_at: None,
+            gauges_at: Time(0),
+            has_ended: false,
+            router,
+        };
         actor.publish_backlog();
         actor
     }
@@ -352,11 +364,20 @@ impl ApplyActor {
             let findings = hook_findings::of(actor.applier.parts().replica, actor.router.me);
             actor.router.gauges.set_hook_findings(findings);
             actor.monitored(|actor| {
-                actor.router.gauges.set_of_service(actor.applier.replica().read_gauges());
+                actor.read_gauges();
                 actor.applier.serve_watchers(&mut actor.node, Watches::revoked)
             })?;
             actor.maintain_store(context)
         });
+    }
+
+    fn read_gauges(&mut self) {
+        let began = self.router.clock.now();
+        if began >= self.gauges_at {
+            self.router.gauges.set_of_service(self.applier.replica().read_gauges());
+            let ended = self.router.clock.now();
+            self.gauges_at = ended.after(ended.since(began) * GAUGE_REST);
+        }
     }
 
     fn shut_down(&mut self, context: &mut Context<Self>) {
