@@ -87,7 +87,7 @@ fn compare_programs(
             state.applier.replica().configurations().newest().1.service_version
         });
         if (config.checks_names || state.is_none())
-            && let Some(lost) = known.lost_in(&names, actor.removed, runs)
+            && let Some(lost) = known.lost_in(service.version, &names, actor.removed, runs)
         {
             return Err(StartError::Types(lost));
         }

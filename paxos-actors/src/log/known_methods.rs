@@ -22,6 +22,12 @@ struct KnownProgram {
     names: MethodNames,
 }
 
+impl KnownProgram {
+    fn is(&self, version: u32, names: &MethodNames) -> bool {
+        self.version == version && self.names.is_equivalent(names)
+    }
+}
+
 impl KnownMethods {
     /// A missing or damaged file has no programs.
     pub(crate) fn read(disk: &mut dyn Disk) -> Result<Self, DiskError> {
@@ -31,11 +37,17 @@ impl KnownMethods {
         }))
     }
 
-    /// What a program with these names lacks, while the cluster `runs` a version of the service.
-    /// The programs of higher versions do not count, because a rollout may have been taken back.
-    pub(crate) fn lost_in(&self, own: &MethodNames, removed: &[&str], runs: u32) -> Option<String> {
+    /// What the program with this version and these names lacks, while the cluster `runs` a version
+    /// of the service. Higher versions do not count, because a rollout may have been taken back.
+    pub(crate) fn lost_in(
+        &self,
+        version: u32,
+        own: &MethodNames,
+        removed: &[&str],
+        runs: u32,
+    ) -> Option<String> {
         // The way back to an earlier program stays open.
-        if self.0.iter().any(|program| program.names.is_equivalent(own)) {
+        if self.0.iter().any(|program| program.is(version, own)) {
             return None;
         }
         let earlier = self.0.iter().filter(|program| program.version <= runs);
@@ -49,9 +61,7 @@ impl KnownMethods {
         version: u32,
         names: MethodNames,
     ) -> Result<(), DiskError> {
-        let is_own = |program: &KnownProgram| {
-            program.version == version && program.names.is_equivalent(&names)
-        };
+        let is_own = |program: &KnownProgram| program.is(version, &names);
         if self.0.last().is_some_and(is_own) {
             return Ok(());
         }

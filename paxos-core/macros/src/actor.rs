@@ -92,9 +92,10 @@ impl Actor {
         actor.remove_namesakes(mistakes);
         actor.check_rules(mistakes);
         // The hashes that replicas compare contain the positions of variants. In this order, two
-        // programs that differ only in the order of their methods have the same hashes.
+        // programs that differ only in the order of their methods have the same hashes. New methods
+        // come last, so that a replay can still compare the replies of the old ones.
         if !actor.options.rules.is_compact && !actor.options.was_compact {
-            actor.methods.sort_by_key(|method| method.name.clone());
+            actor.methods.sort_by_key(|method| (method.since, method.name.clone()));
         }
         Some(actor)
     }

@@ -1,5 +1,7 @@
 //! Programs whose methods have changed: in a mixed cluster, and against a recording.
 
+use std::fmt::Debug;
+
 use paxos_actors::internal::MethodNames;
 use paxos_app::client::ClientError;
 use paxos_app::service::Rejection;
@@ -148,14 +150,44 @@ mod renamed {
     }
 }
 
+program!(third(version = 3) {
+    #[command]
+    fn add(&mut self, amount: i64) -> i64 {
+        self.0 += amount;
+        self.0
+    }
+
+    #[command]
+    fn subtract(&mut self, amount: i64) -> i64 {
+        self.add(-amount)
+    }
+
+    #[query]
+    fn total(&self) -> i64 {
+        self.0
+    }
+});
+
 const REMEDY: &str =
     r#"the command `subtract` is gone: if it was renamed, write `name = "subtract"`"#;
 
 const TOO_NEW: ClientError = ClientError::Rejected(Rejection::TooNew { needs: 2, runs: 1 });
 
+/// The call may fail for other reasons at first, but it must never succeed.
+async fn until_too_new<T: Debug>(call: impl AsyncFn() -> Result<T, ClientError>) {
+    until(async || (call().await.unwrap_err() == TOO_NEW).then_some(())).await;
+}
+
 #[test]
 fn the_order_of_methods_changes_no_type() {
     assert_eq!(Replica::<first::Sum>::family(), Replica::<reordered::Sum>::family());
+}
+
+/// The check of a replay compares replies only while their variants keep their positions.
+#[test]
+fn a_new_method_follows_the_old_ones() {
+    let names = Vec::from_iter(second::Sum::ACTOR.unwrap().methods.iter().map(|it| it.name));
+    assert_eq!(names, ["add", "subtract", "total", "double", "sign"]);
 }
 
 #[tokio::test]
@@ -184,11 +216,12 @@ async fn a_mixed_cluster_serves_both_clients_and_says_not_yet_to_new_calls() {
             // The old program has stored this reply, with another position of its variant.
             let repeat = async || new.send_once("before", second::calls::Take { taken: 1 }).await;
             assert_eq!(settled(repeat).await, Ok(-1));
-            until(async || (new.send(add(Some(2))).await == Err(TOO_NEW)).then_some(())).await;
-            until(async || (new.send(second::calls::Double).await == Err(TOO_NEW)).then_some(()))
-                .await;
-            until(async || (new.send(second::calls::Sign).await == Err(TOO_NEW)).then_some(()))
-                .await;
+            // An old program must not take zero for an absent argument.
+            for times in [Some(2), Some(0)] {
+                until_too_new(async || new.send(add(times)).await).await;
+            }
+            until_too_new(async || new.send(second::calls::Double).await).await;
+            until_too_new(async || new.send(second::calls::Sign).await).await;
         }
         let headers = format!("{NODE_TOKEN}Idempotency-Key: {leader}\r\n");
         until(async || {
@@ -213,6 +246,10 @@ async fn a_mixed_cluster_serves_both_clients_and_says_not_yet_to_new_calls() {
         until(async || Some(new.health().await.status).filter(|status| status.is_level())).await;
     assert_eq!(status.service_version, Some(2));
     assert!(status.nodes.iter().all(|node| node.alarms == 0), "{status:?}");
+
+    // A later version with the names of the first one is no way back.
+    let refused = nodes.try_restart::<third::Sum>(1).await.unwrap_err().to_string();
+    assert!(refused.contains("the argument `times` is gone"), "{refused}");
     nodes.stop().await;
 }
 
