@@ -155,6 +155,17 @@ pub fn roll_back_errors<S: StateMachine>(
     reply
 }
 
+/// `==` for constants.
+pub const fn is_same_text(left: &str, right: &str) -> bool {
+    let (mut left, mut right) = (left.as_bytes(), right.as_bytes());
+    while let ([first, left_rest @ ..], [second, right_rest @ ..]) = (left, right)
+        && *first == *second
+    {
+        (left, right) = (left_rest, right_rest);
+    }
+    left.is_empty() && right.is_empty()
+}
+
 /// The index of the longest prefix that a topic has, and the rest of that topic.
 pub fn longest_prefix<'a>(prefixes: &[&str], topic: &'a str) -> Option<(usize, &'a str)> {
     let keys = prefixes.iter().enumerate();

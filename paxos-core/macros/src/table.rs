@@ -14,9 +14,18 @@ pub(crate) fn emit(actor: &Actor) -> TokenStream {
     let may_be_compact = options.was_compact;
     let methods = actor.methods.iter().map(|method| entry(actor, method));
     let removed = options.removed.iter().map(Ident::to_string);
-    let topics = actor.topics.iter().map(|topic| {
+    let topics = actor.topics.iter().enumerate().map(|(index, topic)| {
         let ident = &topic.ident;
-        quote_spanned!(ident.span()=> #support::ActorTopic::of(&Self::#ident))
+        let earlier = actor.topics[..index].iter().map(|topic| &topic.ident);
+        let support = actor.support_at(ident.span());
+        // Only one rule and one type can apply to an event.
+        quote_spanned!(ident.span()=> {
+            #(::core::assert!(
+                !#support::is_same_text(Self::#ident.prefix(), Self::#earlier.prefix()),
+                "another topic has this prefix: give each its own"
+            );)*
+            #support::ActorTopic::of(&Self::#ident)
+        })
     });
     let gauges = actor
         .gauges

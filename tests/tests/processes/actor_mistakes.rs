@@ -65,6 +65,12 @@ const WRONG_TYPES: &[(&str, &str, &str)] = &[
     ("", "#[query] fn get(&self) -> @Result<u8, Plain> { Ok(1) }", "this needs `#[data]`"),
     ("", "#[gauge] fn size(&self) -> @String { String::new() }", "return a number"),
     ("store = KvStore", "#[command] fn put() -> @u8 { 1 }", "return `Result<T, Rollback<E>>`"),
+    (
+        "",
+        "#[topic] const A: Topic<u8> = Topic::new(\"a\"); \
+         #[topic] const @B: Topic<u8> = Topic::new(\"a\");",
+        "another topic has this prefix",
+    ),
     ("", "#[command(allow = @user == 1)] fn put(&mut self) {}", "cannot find value `user`"),
 ];
 
