@@ -9,6 +9,7 @@ use actix_web::http::header::{HeaderValue, IF_NONE_MATCH};
 use actix_web::http::{Method, StatusCode};
 use actix_web::middleware::Next;
 use actix_web::{HttpRequest, HttpResponse};
+use paxos_core::internal::{ActorTable, MethodKind};
 
 use super::HttpError;
 
@@ -17,12 +18,16 @@ pub(super) const IDEMPOTENCY_KEY: &str = "Idempotency-Key";
 
 /// Whether a request may have an effect, judging by its method and path.
 pub(super) fn may_run_commands(request: &HttpRequest) -> bool {
-    !request.method().is_safe() && !is_path_of_query(request.path())
+    let actor = request.app_data::<&ActorTable>().copied();
+    !request.method().is_safe() && !is_path_of_query(request.path(), actor)
 }
 
 /// Whether a request to this path only reads, also with `POST`.
-pub(super) fn is_path_of_query(path: &str) -> bool {
-    path == "/v1/query" || path.starts_with("/v1/query/")
+pub(super) fn is_path_of_query(path: &str, actor: Option<&ActorTable>) -> bool {
+    match path.strip_prefix("/v1/query/").zip(actor) {
+        Some((name, actor)) => actor.method(MethodKind::Query, name).is_some(),
+        None => path == "/v1/query",
+    }
 }
 
 /// Whether an earlier attempt may have had an effect under the key of this request.
@@ -107,5 +112,18 @@ fn check_one(request: &HttpRequest, name: &str, value: &HeaderValue) -> Result<(
             refuse(StatusCode::BAD_REQUEST, &format!("is not supported: use `{IDEMPOTENCY_KEY}`"))
         }
         _ => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use actix_web::test::TestRequest;
+
+    use super::*;
+
+    #[test]
+    fn a_service_without_methods_may_run_commands_below_the_path_of_queries() {
+        let post = |path| may_run_commands(&TestRequest::post().uri(path).to_http_request());
+        assert_eq!([post("/v1/query"), post("/v1/query/own")], [false, true]);
     }
 }

@@ -42,7 +42,7 @@ pub(super) fn targets(service: &ServiceCalls) -> Vec<(Method, String)> {
 
 /// Adds `/v1/command/NAME` and `/v1/query/NAME`. They follow the routes of the program, which may
 /// have used such a path before its service became an actor.
-pub(super) fn add_named(config: &mut ServiceConfig) {
+pub(super) fn add_named(config: &mut ServiceConfig, actor: &'static ActorTable) {
     let named = |kind| {
         move |_: GenericCaller,
               caller: HttpCaller,
@@ -55,6 +55,8 @@ pub(super) fn add_named(config: &mut ServiceConfig) {
         }
     };
     config
+        // By this, the middleware knows which paths only read.
+        .app_data(actor)
         .route("/v1/command/{name}", post().to(named(MethodKind::Command)))
         .route("/v1/query/{name}", post().to(named(MethodKind::Query)))
         .route("/v1/query/{name}", get().to(named(MethodKind::Query)));

@@ -80,7 +80,8 @@ impl Description {
                         let response = &mut operation["responses"]["304"];
                         set_default(&mut response["description"], NOT_MODIFIED.into());
                     }
-                    complete(operation, method != "get" && !is_path_of_query(path), &schemas);
+                    let is_read = method == "get" || is_path_of_query(path, service.actor);
+                    complete(operation, !is_read, &schemas);
                     if PROBES.contains(&path.as_str()) {
                         operation["security"] = json!([{}]);
                     }

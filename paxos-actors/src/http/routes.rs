@@ -88,7 +88,7 @@ pub(super) fn add_last(config: &mut ServiceConfig, service: &ServiceCalls) {
     }
     if let Some(actor) = service.actor {
         if service.has_generic_routes() {
-            method_routes::add_named(config);
+            method_routes::add_named(config, actor);
         }
         method_routes::add_own(config, actor);
     }
