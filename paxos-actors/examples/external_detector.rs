@@ -5,28 +5,19 @@ use std::time::Duration;
 
 use paxos_actors::config::ClusterFile;
 use paxos_actors::node::bootstrap::{InitOptions, init};
-use paxos_actors::{Context, Encoding, Node, NodeConfig, NodeId, StateMachine};
+use paxos_actors::{Node, NodeConfig, NodeId, actor, data};
 use paxos_core::ElectionPolicy;
 use paxos_net::{ClientOf, Credentials};
-use serde::{Deserialize, Serialize};
 
-#[derive(Default, Serialize, Deserialize)]
+#[data]
+#[derive(Default)]
 struct Count(u64);
 
-impl StateMachine for Count {
-    const NAME: &'static str = "count";
-    const ENCODING: Encoding = Encoding::Compact;
-    type Command = u64;
-    type Reply = u64;
-    type Query = ();
-    type Answer = u64;
-
-    fn apply(&mut self, _: &mut Context<'_>, by: u64) -> u64 {
-        self.0 += by;
-        self.0
-    }
-
-    fn query(&self, (): ()) -> u64 {
+#[actor(name = "count")]
+impl Count {
+    #[command]
+    fn increment(&mut self) -> u64 {
+        self.0 += 1;
         self.0
     }
 }
@@ -98,11 +89,19 @@ impl<'a> Cluster<'a> {
 pub async fn run(folder: &Path) -> anyhow::Result<()> {
     let cluster = Cluster::start(folder).await?;
     let first = cluster.leader_except(None).await?;
-    println!("node {} leads; the count is {}", first.0, cluster.client.execute(&1).await?);
+    println!(
+        "node {} leads; the count is {}",
+        first.0,
+        cluster.client.send(calls::Increment).await?
+    );
     let sick = folder.join(format!("node-{}/sick", first.0));
     std::fs::write(&sick, "its fan is broken")?;
     let second = cluster.leader_except(Some(first)).await?;
-    println!("node {} leads; the count is {}", second.0, cluster.client.execute(&1).await?);
+    println!(
+        "node {} leads; the count is {}",
+        second.0,
+        cluster.client.send(calls::Increment).await?
+    );
     std::fs::remove_file(&sick)?;
     cluster.report_health()?;
     println!("node {} is healthy again and does not take over", first.0);

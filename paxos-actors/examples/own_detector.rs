@@ -11,8 +11,7 @@ use parking_lot::Mutex;
 use paxos_actors::driver::NodeStep;
 use paxos_actors::election::Detector;
 use paxos_actors::node::bootstrap::{InitOptions, init};
-use paxos_actors::{Context, Encoding, Node, NodeHandle, NodeId, StateMachine, Time};
-use serde::{Deserialize, Serialize};
+use paxos_actors::{Node, NodeHandle, NodeId, Time, actor, data};
 
 /// The limit for a peer with perfectly regular heartbeats.
 const LIMIT_MIN: Duration = Duration::from_millis(100);
@@ -66,21 +65,12 @@ impl Detector for LongestSilence {
 }
 
 /// The example needs a leader, but no state.
-#[derive(Default, Serialize, Deserialize)]
+#[data]
+#[derive(Default)]
 pub struct Nothing;
 
-impl StateMachine for Nothing {
-    const NAME: &'static str = "service";
-    const ENCODING: Encoding = Encoding::Compact;
-    type Command = ();
-    type Reply = ();
-    type Query = ();
-    type Answer = ();
-
-    fn apply(&mut self, _: &mut Context<'_>, (): ()) {}
-
-    fn query(&self, (): ()) {}
-}
+#[actor(name = "service")]
+impl Nothing {}
 
 /// Returns the changes of leader that the nodes have seen, with their reasons.
 pub async fn run(folder: &Path, addresses: Vec<String>) -> anyhow::Result<String> {
