@@ -296,9 +296,7 @@ fn decode<T: DeserializeOwned>(text: &str, what: &str) -> Result<T, Fault> {
 /// The same JSON, whatever its blanks and the order of its keys. The encoded command is not always
 /// the same: it may contain a `HashSet`.
 fn normalized(json: &str) -> serde_json::Result<Vec<u8>> {
-    let mut value: serde_json::Value = json.parse()?;
-    value.sort_all_objects();
-    serde_json::to_vec(&value)
+    fingerprint_of(&json.parse::<serde_json::Value>()?)
 }
 
 fn text_of(value: &impl Serialize, what: &str) -> Result<String, Fault> {
