@@ -1,6 +1,7 @@
 //! Large results in parts that fit an answer.
 
 use rusqlite::{Result, Row};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::connection::ResultSink;
@@ -13,7 +14,7 @@ pub const PAGE_BYTES: usize = 256 << 10;
 const HASH_BITS: u32 = 53;
 
 /// A part of a result.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct SqlPage<T> {
     /// The names of the columns.
@@ -28,7 +29,7 @@ pub struct SqlPage<T> {
 }
 
 /// The number and the hash of the rows before a page.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct PageToken {
     rows: u64,
     hash: u64,
