@@ -85,7 +85,8 @@ proptest! {
     ) {
         let mut bytes = named(&Some(value));
         *at.get_mut(&mut bytes[marks::SELF_DESCRIBING.len()..]) = byte;
-        if let Ok(decoded) = self_describing::decode_request::<Option<Value>>(&bytes, IgnoredIfEmpty) {
+        let decoded = self_describing::decode_request::<Option<Value>>(&bytes, IgnoredIfEmpty);
+        if let Ok(decoded) = decoded {
             prop_assert_eq!(Encoding::decode(&named(&decoded)), Ok(decoded));
         }
     }
