@@ -26,7 +26,7 @@ pub use crate::service::state_machine::StateMachine;
 const CONFLICT: u16 = 409;
 
 #[diagnostic::on_unimplemented(
-    message = "`{Self}` cannot be an argument or a result of an actor",
+    message = "`{Self}` cannot be part of the state, an argument or a result of an actor",
     label = "this needs `#[data]`",
     note = "write `#[data]` on each type of your own within it",
     note = "a type of another crate needs serde, and `JsonSchema` of the crate schemars"

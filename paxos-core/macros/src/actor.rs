@@ -146,9 +146,7 @@ impl Actor {
 
     /// The path of [`Self::support`], for an error that should point at this place.
     pub(crate) fn support_at(&self, span: Span) -> TokenStream {
-        let words =
-            self.support.segments.iter().map(|word| Ident::new(&word.ident.to_string(), span));
-        quote_spanned!(span=> #(::#words)*)
+        marks::path_at(&self.support, span)
     }
 
     /// Whether the variant of a method has braces. Otherwise, its first argument would change the

@@ -3,8 +3,9 @@
 use std::collections::BTreeSet;
 
 use proc_macro2::TokenStream;
-use quote::{ToTokens, quote};
+use quote::{ToTokens, quote, quote_spanned};
 use syn::punctuated::Punctuated;
+use syn::spanned::Spanned;
 use syn::{Attribute, Data, DeriveInput, Error, LitInt, Path, Token};
 
 use crate::marks::{self, Mistakes};
@@ -20,6 +21,7 @@ pub(crate) fn emit(support: &Path, options: &TokenStream, mut item: DeriveInput)
         mistakes.add(options, "`#[data]` has no options");
     }
     let statuses = take_statuses(support, &mut item, &mut mistakes);
+    let checks = check_fields(support, &item);
     let own = derived_by(&item.attrs);
     let derives = [
         ("Clone", quote!(::core::clone::Clone)),
@@ -37,6 +39,7 @@ pub(crate) fn emit(support: &Path, options: &TokenStream, mut item: DeriveInput)
         item.attrs.extract_if(.., |attribute| attribute.path().is_ident("derive")).collect();
     quote! {
         #mistakes
+        #checks
         #[derive(#(#derives),*)]
         #(#own_derives)*
         #[serde(crate = #serde)]
@@ -44,6 +47,32 @@ pub(crate) fn emit(support: &Path, options: &TokenStream, mut item: DeriveInput)
         #item
         #statuses
     }
+}
+
+/// Names `#[data]` before each derive reports its trait. An attribute such as `#[serde(with)]` may
+/// free a field from those traits, so only plain fields are checked.
+fn check_fields(support: &Path, item: &DeriveInput) -> Option<TokenStream> {
+    let is_plain = |attributes: &[Attribute]| {
+        let is_neutral = |path: &Path| path.is_ident("doc") || path.is_ident("derive");
+        attributes.iter().all(|attribute| is_neutral(attribute.path()))
+    };
+    let fields: Vec<_> = match &item.data {
+        _ if !item.generics.params.is_empty() || !is_plain(&item.attrs) => return None,
+        Data::Struct(data) => data.fields.iter().collect(),
+        Data::Enum(data) => {
+            let variants = data.variants.iter().filter(|variant| is_plain(&variant.attrs));
+            variants.flat_map(|variant| &variant.fields).collect()
+        }
+        Data::Union(_) => return None,
+    };
+    let types = fields.into_iter().filter(|field| is_plain(&field.attrs)).map(|field| &field.ty);
+    // `Self` has no meaning outside of the item.
+    let types = types.filter(|of_type| !of_type.to_token_stream().to_string().contains("Self"));
+    let checks = types.map(|of_type| {
+        let support = marks::path_at(support, of_type.span());
+        quote_spanned!(of_type.span()=> #support::require_data::<#of_type>();)
+    });
+    Some(quote!(const _: () = { #(#checks)* };))
 }
 
 /// The traits that the user derives too.

@@ -2,10 +2,10 @@
 
 use std::fmt::Display;
 
-use proc_macro2::TokenStream;
-use quote::ToTokens;
+use proc_macro2::{Span, TokenStream};
+use quote::{ToTokens, quote_spanned};
 use syn::meta::ParseNestedMeta;
-use syn::{Attribute, Error, Expr, ExprLit, Ident, Lit, LitInt, LitStr, Meta, Type};
+use syn::{Attribute, Error, Expr, ExprLit, Ident, Lit, LitInt, LitStr, Meta, Path, Type};
 
 /// The compile errors of one expansion.
 #[derive(Default)]
@@ -112,4 +112,10 @@ pub(crate) fn last_word(of: &Type) -> Option<&Ident> {
 pub(crate) fn text_of(of: &Type) -> String {
     let text = of.to_token_stream().to_string();
     text.split_whitespace().collect::<String>().replace(',', ", ").replace(';', "; ")
+}
+
+/// An absolute path, for an error that should point at this place.
+pub(crate) fn path_at(path: &Path, span: Span) -> TokenStream {
+    let words = path.segments.iter().map(|word| Ident::new(&word.ident.to_string(), span));
+    quote_spanned!(span=> #(::#words)*)
 }

@@ -128,9 +128,10 @@ fn each_mistake_has_one_error_at_its_token() {
 
 #[test]
 fn the_first_error_about_a_wrong_type_has_the_remedy() {
-    for case in WRONG_TYPES {
-        let line = actor(*case, 0);
+    let nested = "enum Plain { A } #[paxos_app::data] struct Outer { inner: @Plain }".to_owned();
+    let cases = WRONG_TYPES.iter().map(|case| (actor(*case, 0), case.2));
+    for (line, remedy) in cases.chain([(nested, "this needs `#[data]`")]) {
         let text = compile(&line.replace('@', ""));
-        assert_errors(&[(line, case.2)], &errors_in(&text)[..1]);
+        assert_errors(&[(line, remedy)], &errors_in(&text)[..1]);
     }
 }
