@@ -3,6 +3,7 @@
 use std::any::{Any, type_name};
 use std::collections::{BTreeMap, BTreeSet};
 
+use paxos_core::internal::ActorTable;
 use paxos_core::migrated::StoredPart;
 use paxos_core::{
     Access, AccessContext, Context, Encoding, RestoreError, SessionId, Slot, StateMachine, Time,
@@ -11,6 +12,17 @@ use paxos_core::{
 use serde::{Deserialize, Serialize};
 
 use crate::sum::Sum;
+
+const TABLE: ActorTable = ActorTable {
+    program_version: Some("complete"),
+    was_compact: false,
+    methods: &[],
+    removed: &[],
+    topics: &[],
+    gauges: &[],
+    error_in: |_| None,
+    query_since: |_| 1,
+};
 
 /// Implements every item, with a result that neither its default nor another item has. The state
 /// is the last call that could change it.
@@ -30,6 +42,7 @@ impl StateMachine for Complete {
     const HAS_PLAIN_FILES: bool = true;
     const DIGESTS_ALL_WRITES: bool = true;
     const DIGEST_VERSION: u32 = 7;
+    const ACTOR: Option<&'static ActorTable> = Some(&TABLE);
 
     fn apply(&mut self, _: &mut Context<'_>, command: u8) -> String {
         format!("apply {command}")
@@ -118,6 +131,10 @@ impl StateMachine for Complete {
     fn external_state(&mut self) -> Option<&mut dyn Any> {
         Some(&mut self.0)
     }
+
+    fn read_gauges(&self) -> Vec<f64> {
+        vec![9.0]
+    }
 }
 
 /// Declares a wrapper of [`Complete`] with these items.
@@ -153,6 +170,8 @@ fn results<S: StateMachine<Command = u8, Query = u16>>() -> BTreeMap<&'static st
         ("HAS_PLAIN_FILES", json(S::HAS_PLAIN_FILES)),
         ("DIGESTS_ALL_WRITES", json(S::DIGESTS_ALL_WRITES)),
         ("DIGEST_VERSION", json(S::DIGEST_VERSION)),
+        ("ACTOR", json(S::ACTOR.map(|actor| actor.program_version))),
+        ("read_gauges", json(new().read_gauges())),
         ("apply", json(new().apply(context, 3))),
         ("try_apply", json(new().try_apply(context, 3))),
         ("query", json(new().query(4))),
