@@ -344,7 +344,11 @@ impl Database {
                 self.place = DatabasePlace::Node { first_number };
             }
             Some(StoredState::Export(mut export)) => self.import(version, &mut export)?,
-            None => return Err(io::Error::other("it is the snapshot of a service in memory")),
+            None => {
+                let text = "it is the snapshot of a service in memory, which only `restore` can \
+                            move into a store";
+                return Err(io::Error::other(text));
+            }
         }
         Ok(())
     }
