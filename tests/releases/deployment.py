@@ -42,7 +42,7 @@ def until(description: str, condition: Callable[[], object]) -> None:
 def settings_of_tests(program: Path) -> dict[str, str]:
     """Lets a node run in a temporary folder on tmpfs. Releases before 0.6.0 refuse that key."""
     version = subprocess.run([program, "--version"], capture_output=True, text=True, check=False)
-    found = re.search(r"\(program (\d+)\.(\d+)", version.stdout)
+    found = re.search(r"\((?:framework|program) (\d+)\.(\d+)", version.stdout)
     is_recent = found is not None and (int(found[1]), int(found[2])) >= (0, 6)
     return {"PAXOS_SETTINGS": "allow_volatile_data = true"} if is_recent else {}
 
@@ -115,7 +115,7 @@ class Deployment:
 
     def is_since(self, release: str) -> bool:
         """Whether the program is of this release, such as 0.3.0, or of a later one."""
-        found = re.search(r"\(program ([\d.]+)", self.run("--version"))
+        found = re.search(r"\((?:framework|program) ([\d.]+)", self.run("--version"))
         own = found[1] if found else "0.1.0"
         return [int(part) for part in own.split(".")] >= [int(part) for part in release.split(".")]
 

@@ -169,7 +169,8 @@ def output_of(line: list[str], name: str, timeout: float | None = 180,
 @functools.cache
 def settings_of_tests(binary: str) -> str:
     """Lets a node run in a temporary folder on tmpfs. Releases before 0.6.0 refuse that key."""
-    found = re.search(r"program (\d+)\.(\d+)", output_of([binary, "--version"], "--version"))
+    version = output_of([binary, "--version"], "--version")
+    found = re.search(r"(?:framework|program) (\d+)\.(\d+)", version)
     is_recent = found is not None and (int(found[1]), int(found[2])) >= (0, 6)
     return "allow_volatile_data = true\n" if is_recent else ""
 

@@ -26,7 +26,8 @@ const PASSWORD: &str = "planted-password";
 const ARGUMENT: &str = "planted-argument";
 
 /// The only places with a mark: the output of these subcommands has the password.
-const ALLOWED: [(&str, &str); 4] = [
+const ALLOWED: [(&str, &str); 5] = [
+    ("snapshot show", "it shows an admin the state"),
     ("drops show", "it shows an admin the command that has failed"),
     ("log dump", "it shows the commands to a user who can read the data directory"),
     ("backup continuous --commands", "it shows the commands to a user who can read the backup"),
@@ -110,6 +111,7 @@ const COUNTER: Lines = &[
     "incr $PASSWORD",
     "set $PASSWORD 5",
     "get $PASSWORD",
+    "snapshot show",
     "list",
     "stop watch hits",
     "delete hits",
@@ -127,6 +129,7 @@ const CHAT: Lines = &[
     "tail tea",
     "history tea",
     "rooms",
+    "snapshot show",
     "verify private",
     "invite plans client/ada",
     "who plans",
@@ -146,6 +149,7 @@ const LOCK: Lines = &[
     r#"query {"Show":{"name":"job"}}"#,
     "acquire held --ttl 1m",
     "show held",
+    "snapshot show",
     "list he",
     "queue held",
     "stop watch held",
@@ -162,11 +166,13 @@ const SQL: Lines = &[
     r#"select 'SELECT count(*) FROM users WHERE password = ?' --param "$PASSWORD""#,
     r#"query '{"sql":"SELECT count(*) FROM users"}'"#,
     "export ada/exported.sqlite",
+    "fails snapshot show",
 ];
 
 const DISK_KV: Lines = &[
     r#"command {"Put":{"key":"ada","value":"$PASSWORD"}}"#,
     r#"query {"Get":{"key":"$PASSWORD"}}"#,
+    "fails snapshot show",
 ];
 
 /// The message of this panic quotes the name of the counter.
@@ -174,6 +180,7 @@ const PANICKING: Lines = &[
     r#"fails command {"Incr":{"name":"panic-$PASSWORD","by":1}} --timeout 60"#,
     r#"command {"Incr":{"name":"$PASSWORD","by":1}} --timeout 60"#,
     r#"query {"Get":{"name":"$PASSWORD"}}"#,
+    "snapshot show",
 ];
 
 const LEADERSHIP: Lines = &[

@@ -12,7 +12,7 @@ use serde_json::Value;
 
 use crate::sample_cluster::SampleCluster;
 
-const VERSIONS: &str = "program 0.6.0, protocol 17, data format 12, service version 2";
+const VERSIONS: &str = "framework 0.6.0, protocol 17, data format 12, service version 2";
 
 #[test]
 fn every_app_prints_its_versions() {
@@ -40,7 +40,7 @@ fn status_and_doctor_show_versions_and_a_refused_node() {
     format(&mut Directory::create(data).unwrap(), &identity, FrameworkVersion::LATEST).unwrap();
     cluster.restart();
 
-    let line = format!("nodes 1, 2: {VERSIONS}");
+    let line = format!("nodes 1, 2: 0.6.0 ({VERSIONS})");
     let expected = ["leader: node 1", &line, "node 1 refuses node 2", "node 2 is cut off"];
     let check = until("status shows the refusal", || {
         let check = cluster.run("status --check");
