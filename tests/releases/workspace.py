@@ -37,7 +37,8 @@ class Workspace:
             file = Path(artifact["filenames"][0])
             if file.suffix == suffix and {"lib", "rlib"} & set(artifact["target"]["kind"]):
                 self._libraries[artifact["package_id"]] = file
-            elif "proc-macro" in artifact["target"]["kind"]:
+            # Clippy also checks the macros of the workspace, which gives only their metadata.
+            elif "proc-macro" in artifact["target"]["kind"] and file.suffix != ".rmeta":
                 self._libraries[artifact["package_id"]] = file
 
         command = ["cargo", "metadata", "--format-version=1", "--filter-platform=host-tuple"]
