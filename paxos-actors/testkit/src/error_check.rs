@@ -1,7 +1,7 @@
 //! Finds a command of an actor in memory that changes the state, and then returns `Err`.
 //!
 //! A store would roll such a change back, but in memory that would take a copy of the state for
-//! each command. So callers, who trust that an `Err` has no effect, rely on this check.
+//! each command. Callers expect an `Err` to have no effect, and only this check verifies it.
 
 use bytes::Bytes;
 use paxos_core::internal::{

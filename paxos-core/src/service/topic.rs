@@ -1,4 +1,4 @@
-//! Topics whose events have one type.
+//! Topics with typed events.
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -23,7 +23,7 @@ use crate::service::events::TopicFilter;
 ///
 /// #[actor(name = "bell")]
 /// impl Bell {
-///     /// How often somebody has rung at each door.
+///     /// How often each doorbell has rung.
 ///     #[topic]
 ///     const RUNG: Topic<u32> = Topic::new("rung/");
 ///
@@ -56,7 +56,7 @@ impl<E> Topic<E> {
         TopicFilter::Exact(self.with_key(key))
     }
 
-    /// The filter for the topics whose keys begin with this text. An empty one selects all.
+    /// The filter for all keys with this prefix. An empty prefix selects every key.
     pub fn prefix_filter(&self, key_prefix: &str) -> TopicFilter {
         TopicFilter::Prefix(self.with_key(key_prefix))
     }

@@ -1,4 +1,4 @@
-//! Programs whose methods have changed: in a mixed cluster, and against a recording.
+//! Programs with changed methods: in a mixed cluster, and against a recording.
 
 use std::fmt::Debug;
 
@@ -186,7 +186,8 @@ fn the_order_of_methods_changes_no_type() {
 /// The check of a replay compares replies only while their variants keep their positions.
 #[test]
 fn a_new_method_follows_the_old_ones() {
-    let names = Vec::from_iter(second::Sum::ACTOR.unwrap().methods.iter().map(|it| it.name));
+    let methods = second::Sum::ACTOR.unwrap().methods;
+    let names: Vec<_> = methods.iter().map(|method| method.name).collect();
     assert_eq!(names, ["add", "subtract", "total", "double", "sign"]);
 }
 

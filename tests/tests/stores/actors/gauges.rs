@@ -29,6 +29,7 @@ impl Slow {
         if let Some(last) = LAST_RUN.replace(Some(Instant::now())) {
             PAUSE.get_or_init(|| last.elapsed());
         }
+        // This makes the gauge slow. The test itself waits for a condition.
         sleep(GAUGE_TIME);
         1
     }
