@@ -194,9 +194,15 @@ async fn the_system_time_in_the_state_raises_an_alarm_at_the_next_regular_snapsh
     }
     cluster.restart::<Jobs>(3).await;
     let mut slots = run(&cluster, Command::StoreSystemTime).await;
-    // The log passes 20 kB.
-    pad(&cluster, 12).await;
-    let alarm = cluster.alarm("the states of node 2 and node 3").await;
+    // The log passes 20 kB. The replicas then stop, and the last commands may never return.
+    let pad_and_wait = async {
+        pad(&cluster, 12).await;
+        std::future::pending().await
+    };
+    let alarm = tokio::select! {
+        alarm = cluster.alarm("the states of node 2 and node 3") => alarm,
+        never = pad_and_wait => never,
+    };
     assert_says(&alarm, &["not deterministic"]);
     assert!(slots.any(|slot| slots_in(&alarm).contains(&slot)), "{alarm}");
     cluster.stop_all().await;
