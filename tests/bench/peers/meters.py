@@ -6,7 +6,7 @@ import sys
 from collections import Counter
 from pathlib import Path
 
-ALLOCATORS = re.compile(r"mi_(malloc|zalloc|realloc)(_aligned)?$")
+ALLOCATORS = re.compile(r"mi_\w*(malloc|zalloc|realloc)")
 CLOCKS = re.compile(r"clock_gettime|gettimeofday")
 
 
