@@ -68,7 +68,7 @@ pub use crate::roles::election::peers::{MAX_LAG, PeerTable};
 pub use crate::roles::election::successor::successors;
 pub use crate::roles::learner::LearnerOptions;
 pub use crate::roles::snapshot_sync::{SnapshotSync, SnapshotSyncOptions};
-pub use crate::service::actor_message::{ActorRequest, ActorResponse};
+pub use crate::service::actor_message::{ActorRequest, ActorResponse, is_error};
 pub use crate::service::actor_table::{
     ActorGauge, ActorMethod, ActorTable, EventJson, MethodArgument, MethodKind, json_of_event,
 };

@@ -9,7 +9,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use paxos_core::StateMachine;
-use paxos_core::internal::{ActorTable, EnumVariant, MethodKind};
+use paxos_core::internal::{ActorTable, EnumVariant, MethodKind, is_error};
 use serde::Serialize;
 
 /// Variants beyond this number are not counted.
@@ -27,7 +27,7 @@ type DurationRecorder = Box<dyn Fn(MethodKind, &str, Duration) + Send + Sync>;
 
 /// The counts of one run of a node. Its apply actor and its threads for queries add to them.
 pub(crate) struct CallMeter {
-    /// By the position of the variant, for commands and then for queries.
+    /// For commands and then for queries: the requests that are no enum, and then each variant.
     methods: [Box<[MethodCounts]>; 2],
     recorder: OnceLock<DurationRecorder>,
 }
@@ -59,7 +59,7 @@ pub(crate) struct MeteredCall {
 
 impl Default for CallMeter {
     fn default() -> Self {
-        let counts = || (0..METHODS_MAX).map(|_| MethodCounts::default()).collect();
+        let counts = || (0..=METHODS_MAX).map(|_| MethodCounts::default()).collect();
         CallMeter { methods: [counts(), counts()], recorder: OnceLock::new() }
     }
 }
@@ -68,7 +68,8 @@ impl CallMeter {
     /// Lists each method of an actor before its first call, under the name that its callers use.
     pub(crate) fn declare(&self, actor: &ActorTable) {
         for kind in [MethodKind::Command, MethodKind::Query] {
-            for (counts, method) in self.methods[kind as usize].iter().zip(actor.methods_of(kind)) {
+            let variants = &self.methods[kind as usize][1..];
+            for (counts, method) in variants.iter().zip(actor.methods_of(kind)) {
                 counts.name.get_or_init(|| method.name);
             }
         }
@@ -101,7 +102,7 @@ impl CallMeter {
 
     #[inline]
     fn counts_of(&self, kind: MethodKind, variant: Option<EnumVariant>) -> Option<&MethodCounts> {
-        self.methods[kind as usize].get(variant.map_or(0, |variant| variant.index as usize))
+        self.methods[kind as usize].get(variant.map_or(0, |variant| variant.index as usize + 1))
     }
 }
 
@@ -116,11 +117,11 @@ impl MethodOutcome {
     /// The outcome of a call with this reply or answer.
     #[inline]
     pub(crate) fn of<S: StateMachine, R: Serialize + 'static>(result: Option<&R>) -> Self {
-        let is_error = result.is_none_or(|result| match const { S::ACTOR } {
-            Some(actor) => actor.is_error(result),
-            None => EnumVariant::of(result).is_some_and(|variant| variant.name == "Err"),
-        });
-        if is_error { MethodOutcome::Refused } else { MethodOutcome::Done }
+        if result.is_none_or(is_error::<S, R>) {
+            MethodOutcome::Refused
+        } else {
+            MethodOutcome::Done
+        }
     }
 
     pub(crate) fn name(self) -> &'static str {

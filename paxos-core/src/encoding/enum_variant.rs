@@ -24,7 +24,7 @@ struct VariantFound(Option<EnumVariant>);
 type Name = &'static str;
 
 impl EnumVariant {
-    /// `None` if the value is no enum, or one with `tag` or `untagged`.
+    /// It looks into options and newtypes. `None` if the value is no enum, or one with `tag` or `untagged`.
     #[inline]
     pub fn of(value: &impl Serialize) -> Option<Self> {
         value.serialize(VariantProbe).err()?.0
@@ -126,13 +126,15 @@ impl Serializer for VariantProbe {
     }
 
     #[inline]
-    fn serialize_some<T: Serialize + ?Sized>(self, _: &T) -> Result<(), VariantFound> {
-        self.serialize_none()
+    fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Result<(), VariantFound> {
+        value.serialize(self)
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
+
     use serde::Serialize;
 
     use super::*;
@@ -158,5 +160,7 @@ mod tests {
         }
         assert_eq!(EnumVariant::of(&(Command::Reset, 1)), None);
         assert_eq!(EnumVariant::of(&7), None);
+        assert_eq!(EnumVariant::of(&Some(Command::Reset)), EnumVariant::of(&Command::Reset));
+        assert_eq!(EnumVariant::of(&BTreeMap::from([("Reset", 1)])), None);
     }
 }

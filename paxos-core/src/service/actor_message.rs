@@ -1,5 +1,8 @@
 //! The messages of an actor.
 
+use serde::Serialize;
+
+use crate::encoding::enum_variant::EnumVariant;
 use crate::service::state_machine::StateMachine;
 
 /// A call of one method of the actor `S`, with its arguments. `#[actor]` defines such a struct for
@@ -37,4 +40,13 @@ pub enum ActorResponse<S: StateMachine> {
     Command(S::Reply),
     /// The answer to a query.
     Query(S::Answer),
+}
+
+/// Whether a reply or an answer is an `Err`. An actor has it within the variant of its method.
+#[inline]
+pub fn is_error<S: StateMachine, R: Serialize + 'static>(result: &R) -> bool {
+    match const { S::ACTOR } {
+        Some(actor) => actor.is_error(result),
+        None => EnumVariant::of(result).is_some_and(|variant| variant.name == "Err"),
+    }
 }

@@ -6,13 +6,13 @@ use clap::Args;
 use paxos_actors::http::{BODY_MAX, HttpError};
 use paxos_actors::internal::{MethodCall, parse_json, result_json, with_field};
 use paxos_core::internal::{
-    ActorMethod, ActorTable, MethodKind, fingerprint_of, to_json, without_bom,
+    ActorMethod, ActorTable, MethodKind, fingerprint_of, is_error, to_json, without_bom,
 };
 use paxos_core::{IdempotencyKey, StateMachine};
 use paxos_net::internal::execute_keyed;
 use paxos_net::{ClientError, ReadSource};
-use serde::de::{self, DeserializeOwned, Deserializer, IgnoredAny, Visitor};
-use serde::{Serialize, forward_to_deserialize_any};
+use serde::Serialize;
+use serde::de::{DeserializeOwned, IgnoredAny};
 
 use crate::cli::escape::escape_json;
 use crate::cli::exit::{Exit, Fault};
@@ -73,9 +73,6 @@ enum CallInput {
     Json(String),
 }
 
-/// Finds out whether a type is an enum, or an enum within options and newtypes.
-struct EnumProbe<'a>(&'a mut bool);
-
 impl RunCommand {
     /// `is_failure` names the replies that report a failure although they are no `Err`.
     pub(crate) fn run<S: StateMachine>(
@@ -103,7 +100,7 @@ impl RunCommand {
             return print_result(result_json(actor, method, &reply), None, output);
         }
         let text = text_of(&reply, "the command ran, but its reply")?;
-        let has_failed = is_err::<S, _>(&reply, &text) || is_failure(&reply);
+        let has_failed = is_error::<S, _>(&reply) || is_failure(&reply);
         output.result(text, &Replied { reply })?;
         Ok(if has_failed { Exit::CheckFailed } else { Exit::Done })
     }
@@ -125,7 +122,7 @@ impl RunQuery {
             );
         }
         let text = text_of(&read.answer, "the answer")?;
-        let has_failed = is_err::<S, _>(&read.answer, &text);
+        let has_failed = is_error::<S, _>(&read.answer);
         output.answer(&text, &Answered { answer: read.answer }, read.source)?;
         Ok(if has_failed { Exit::CheckFailed } else { Exit::Done })
     }
@@ -168,41 +165,6 @@ impl CallInput {
     }
 }
 
-impl<'de> Deserializer<'de> for EnumProbe<'_> {
-    type Error = de::value::Error;
-
-    fn deserialize_any<V: Visitor<'de>>(self, _: V) -> Result<V::Value, Self::Error> {
-        Err(de::Error::custom("a probe has no value"))
-    }
-
-    fn deserialize_enum<V: Visitor<'de>>(
-        self,
-        _: &'static str,
-        _: &'static [&'static str],
-        visitor: V,
-    ) -> Result<V::Value, Self::Error> {
-        *self.0 = true;
-        self.deserialize_any(visitor)
-    }
-
-    fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Self::Error> {
-        visitor.visit_some(self)
-    }
-
-    fn deserialize_newtype_struct<V: Visitor<'de>>(
-        self,
-        _: &'static str,
-        visitor: V,
-    ) -> Result<V::Value, Self::Error> {
-        visitor.visit_newtype_struct(self)
-    }
-
-    forward_to_deserialize_any! {
-        bool i8 i16 i32 i64 i128 u8 u16 u32 u64 u128 f32 f64 char str string bytes byte_buf unit
-        unit_struct seq tuple tuple_struct map struct identifier ignored_any
-    }
-}
-
 /// Prints the result of a method. With `-o json`, it has the form that it has over HTTP.
 fn print_result(
     result: Result<String, HttpError>,
@@ -229,20 +191,6 @@ fn print_result(
             Ok(Exit::CheckFailed)
         }
     }
-}
-
-/// Whether a reply or an answer with this JSON is an error.
-fn is_err<S: StateMachine, T: DeserializeOwned + 'static>(result: &T, json: &str) -> bool {
-    S::ACTOR.map_or_else(|| is_variant_err::<T>(json), |actor| actor.is_error(result))
-}
-
-/// Whether this JSON of a `T` is the variant `Err`. A map with that key has the same JSON.
-fn is_variant_err<T: DeserializeOwned>(json: &str) -> bool {
-    let mut is_enum = false;
-    if json.starts_with(r#"{"Err":"#) {
-        T::deserialize(EnumProbe(&mut is_enum)).ok();
-    }
-    is_enum
 }
 
 /// The client advises a repeat with the request id, which `command` does not take.
@@ -330,17 +278,6 @@ mod tests {
         ] {
             assert!(set(text).unwrap_err().contains(reason), "{text}: {:?}", set(text));
         }
-    }
-
-    #[test]
-    fn only_the_variant_err_is_a_failure() {
-        type Reply = Result<Result<u8, u8>, u8>;
-        assert!(
-            is_variant_err::<Reply>(r#"{"Err":1}"#)
-                && is_variant_err::<Option<Reply>>(r#"{"Err":1}"#)
-        );
-        assert!(!is_variant_err::<Reply>(r#"{"Ok":{"Err":1}}"#));
-        assert!(!is_variant_err::<std::collections::BTreeMap<String, u8>>(r#"{"Err":1}"#));
     }
 
     #[test]
