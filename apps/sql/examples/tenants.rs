@@ -7,34 +7,28 @@ use std::time::Duration;
 
 use data_encoding::HEXLOWER;
 use paxos_app::http::{HttpLogin, LoginResult};
-use paxos_app::{AccessContext, ClientOf, OnDisk, Rollback, ServiceRefusal, actor, data};
+use paxos_app::{AccessContext, ClientOf, OnDisk, ServiceRefusal, actor};
 use paxos_sqlite::{SqlReader, SqlStore, SqlTransaction, params};
 use ring::digest::{SHA256, digest};
 
 pub(crate) type Tenants = OnDisk<SqlStore<Notes>>;
-type Result<T, E = ServiceRefusal> = std::result::Result<T, E>;
+type Result<T> = std::result::Result<T, ServiceRefusal>;
 
 const SCHEMA: &str = "
     CREATE TABLE notes (id INTEGER PRIMARY KEY, owner TEXT, text TEXT, expires INTEGER);
     CREATE INDEX notes_by_owner ON notes (owner);
     CREATE INDEX notes_by_expiry ON notes (expires);
-    CREATE TABLE readers (owner TEXT, reader TEXT, PRIMARY KEY (owner, reader));
-    CREATE TABLE tokens (tenant TEXT PRIMARY KEY, sha256 TEXT UNIQUE)";
+    CREATE TABLE readers (owner TEXT, reader TEXT, PRIMARY KEY (owner, reader))";
+const TOKENS: &str = "CREATE TABLE tokens (tenant TEXT PRIMARY KEY, sha256 TEXT UNIQUE)";
 
 pub(crate) struct Notes;
 
-/// A note or a name has more than 2,000 bytes.
-#[data]
-#[status(400)]
-pub(crate) struct TooLong {
-    pub(crate) bytes: usize,
-}
-
-#[actor(name = "notes", store = SqlStore, allow = caller.user().is_some())]
+// Each command returns the number of changed rows.
+#[actor(name = "tenants", version = 2, store = SqlStore, reply = u64, allow = is_tenant(caller))]
 impl Notes {
     #[hook]
-    fn migrate(database: &SqlTransaction, _version: u32) -> Result<()> {
-        database.execute(SCHEMA, params![])?;
+    fn migrate(database: &SqlTransaction, to: u32) -> Result<()> {
+        database.execute(if to == 1 { SCHEMA } else { TOKENS }, params![])?;
         Ok(())
     }
 
@@ -45,7 +39,7 @@ impl Notes {
         caller: &AccessContext,
         text: String,
         keep_seconds: Option<u32>,
-    ) -> Result<u64, Rollback<TooLong>> {
+    ) -> Result<u64> {
         check_length(&text)?;
         let sql = "INSERT INTO notes (owner, text, expires) VALUES (?, ?, unixepoch() + ?)";
         Ok(database.execute(sql, params![caller.user(), text, keep_seconds])?)
@@ -59,26 +53,30 @@ impl Notes {
     }
 
     /// Lets another tenant read the notes of the caller.
-    #[command(http = "PUT /readers/{tenant}")]
+    #[command(http = "PUT /readers/{reader}")]
     fn share(
         database: &SqlTransaction,
         caller: &AccessContext,
-        tenant: String,
-    ) -> Result<u64, Rollback<TooLong>> {
+        #[name("reader")] tenant: String,
+    ) -> Result<u64> {
         check_length(&tenant)?;
         let sql = "INSERT OR IGNORE INTO readers VALUES (?, ?)";
         Ok(database.execute(sql, params![caller.user(), tenant])?)
     }
 
     /// Ends the right of another tenant to read the notes of the caller.
-    #[command(http = "DELETE /readers/{tenant}", adds_data = false)]
-    fn revoke(database: &SqlTransaction, caller: &AccessContext, tenant: String) -> Result<u64> {
+    #[command(http = "DELETE /readers/{reader}", adds_data = false)]
+    fn revoke(
+        database: &SqlTransaction,
+        caller: &AccessContext,
+        #[name("reader")] tenant: String,
+    ) -> Result<u64> {
         let sql = "DELETE FROM readers WHERE owner = ? AND reader = ?";
         Ok(database.execute(sql, params![caller.user(), tenant])?)
     }
 
     /// Deletes up to 1,000 expired notes.
-    #[command(allow = caller.identity == "app", adds_data = false)]
+    #[command(allow = caller.identity == "app", adds_data = false, unit_variant)]
     fn purge(database: &SqlTransaction) -> Result<u64> {
         let sql = "DELETE FROM notes
                    WHERE id IN (SELECT id FROM notes WHERE expires <= unixepoch() LIMIT 1000)";
@@ -86,7 +84,7 @@ impl Notes {
     }
 
     /// Stores the hash of a tenant's token. Without a hash, it revokes the token.
-    #[command(allow = caller.is_admin(), adds_data = false)]
+    #[command(since = 2, allow = caller.is_admin(), adds_data = false)]
     fn set_token(database: &SqlTransaction, tenant: String, sha256: Option<String>) -> Result<u64> {
         let sql = "INSERT INTO tokens VALUES (?, ?)
                    ON CONFLICT (tenant) DO UPDATE SET sha256 = excluded.sha256";
@@ -94,15 +92,22 @@ impl Notes {
     }
 
     /// Returns the tenant whose token has this hash.
-    #[query(allow = caller.identity == "app")]
+    #[query(since = 2, allow = caller.identity == "app")]
     fn tenant(database: &SqlReader, sha256: String) -> Result<Option<String>> {
         let sql = "SELECT tenant FROM tokens WHERE sha256 = ?";
         Ok(database.query(sql, params![sha256], |row| row.get(0))?.pop())
     }
 }
 
-fn check_length(text: &str) -> Result<(), Rollback<TooLong>> {
-    if text.len() > 2000 { Err(Rollback::with(TooLong { bytes: text.len() })) } else { Ok(()) }
+fn check_length(text: &str) -> Result<()> {
+    if text.len() > 2000 {
+        return Err(ServiceRefusal::new("a text has at most 2,000 bytes"));
+    }
+    Ok(())
+}
+
+fn is_tenant(caller: &AccessContext) -> bool {
+    caller.user().is_some()
 }
 
 fn may_read(database: &SqlReader, caller: &AccessContext, owner: &str) -> Result<bool> {

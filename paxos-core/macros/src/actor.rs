@@ -152,7 +152,8 @@ impl Actor {
     /// Whether the variant of a method has braces. Otherwise, its first argument would change the
     /// self-describing encoding of calls without it.
     pub(crate) fn has_braces(&self, method: &Method) -> bool {
-        !self.options.rules.is_compact || method.arguments().next().is_some()
+        let is_unit_variant = method.is_unit_variant || self.options.rules.is_compact;
+        !is_unit_variant || method.arguments().next().is_some()
     }
 
     /// The pattern or the expression of the variant of a method.

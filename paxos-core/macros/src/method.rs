@@ -45,6 +45,8 @@ pub(crate) struct Method {
     pub(crate) allow: Option<Expr>,
     pub(crate) route: Option<MethodRoute>,
     pub(crate) adds_data: bool,
+    /// Whether its variant has no braces, as in the enum of a service that has become an actor.
+    pub(crate) is_unit_variant: bool,
 }
 
 /// What a method gets in one position.
@@ -83,6 +85,7 @@ struct MethodOptions {
     http: Option<LitStr>,
     answer: Option<Ident>,
     adds_data: Option<LitBool>,
+    is_unit_variant: bool,
 }
 
 impl Method {
@@ -120,7 +123,13 @@ impl Method {
             allow: options.allow,
             route: None,
             adds_data: options.adds_data.is_none_or(|adds_data| adds_data.value),
+            is_unit_variant: options.is_unit_variant,
         };
+        if let Some(argument) = method.arguments().next()
+            && method.is_unit_variant
+        {
+            mistakes.add(&argument.ident, "a unit variant has no arguments: add a method instead");
+        }
         let names: Vec<_> = method.arguments().map(|argument| argument.name.as_str()).collect();
         for (index, argument) in method.arguments().enumerate() {
             if names[..index].contains(&argument.name.as_str()) {
@@ -186,6 +195,7 @@ impl MethodOptions {
                 (_, "since") => options.since = Some(option.value()?.parse()?),
                 (_, "name") => options.name = Some(option.value()?.parse()?),
                 (_, "http") => options.http = Some(option.value()?.parse()?),
+                (_, "unit_variant") => options.is_unit_variant = true,
                 (Mark::Command, "adds_data") => options.adds_data = Some(option.value()?.parse()?),
                 (Mark::Query, "answer") => options.answer = Some(option.value()?.parse()?),
                 (Mark::Command, _) => {

@@ -20,6 +20,7 @@ const MISTAKES: &[(&str, &str, &str)] = &[
     ("", "#[command(since = @2)] fn put(&mut self) {}", "give it `version = 2`"),
     ("version = 2", "#[command] fn put(#[since(2)] memo: @String) {}", "write `Option<String>`"),
     ("encoding = Compact", "#[command] fn put(#[since(@1)] memo: Option<u8>) {}", "add a method"),
+    ("", "#[command(unit_variant)] fn put(@key: u8) {}", "add a method instead"),
     ("", "#[command(@alow = true)] fn put() {}", "expected `allow`"),
     ("", "#[command(allow = true, @allow = false)] fn put() {}", "occurs twice"),
     ("", "#[command(allow = true)] fn put() {} #[query] fn @get() {}", "add `allow = ...`"),
