@@ -26,7 +26,8 @@ use crate::wire::call_frames::{JsonFrame, decode_response};
 use crate::wire::close::{self, Close};
 use crate::wire::codec::Codec;
 use crate::wire::frame::{
-    self, CLIENT_FRAME_MAX, Ended, FrameReader, FrameTooLarge, NotQueued, Outbox, RESULT_FRAME_MAX,
+    self, CLIENT_FRAME_MAX, Ended, FrameReader, FrameTooLarge, NotQueued, RESULT_FRAME_MAX,
+    SendQueue,
 };
 use crate::wire::protocol::client::EARLY_OPEN_ID;
 use crate::wire::protocol::{
@@ -81,7 +82,7 @@ struct QuicConnection {
     connection: Connection,
     codec: Codec,
     patience: Duration,
-    outbox: Outbox,
+    send_queue: SendQueue,
     node: NodeId,
     /// The last [`LinkMeasurement::timeout`].
     round_trip: SharedDuration,
@@ -172,7 +173,7 @@ impl Dialer {
             connection,
             codec: self.codec,
             patience: self.patience,
-            outbox: Outbox::new(QUEUE_BYTES),
+            send_queue: SendQueue::new(QUEUE_BYTES),
             node,
             round_trip: SharedDuration::default(),
             delays: self.delays.clone(),
@@ -394,7 +395,7 @@ impl Drop for RequestPermit {
 
 impl QuicConnection {
     fn send(&self, request: impl Serialize, command: Option<&Bytes>) -> Result<(), NoResponse> {
-        let queued = self.outbox.push_sharing(self.codec, &request, command, CLIENT_FRAME_MAX);
+        let queued = self.send_queue.push_sharing(self.codec, &request, command, CLIENT_FRAME_MAX);
         queued.map(drop).map_err(|error| match error {
             NotQueued::Full => NoResponse::NotSent("the send queue is full".to_owned()),
             NotQueued::TooLarge => NoResponse::TooLarge,
@@ -420,7 +421,7 @@ impl QuicConnection {
         // The writer has its own task. Otherwise, every request would also wake the reader.
         let writer = self.clone();
         let mut writing = JoinSet::new();
-        writing.spawn(async move { writer.outbox.drain_into(&mut send, Duration::MAX).await });
+        writing.spawn(async move { writer.send_queue.drain_into(&mut send, Duration::MAX).await });
         let reason = tokio::select! {
             biased;
             reason = reading => reason,
@@ -490,7 +491,7 @@ impl QuicConnection {
             }
             let ping = ClientRequest { id: PING_ID, timeout_ms: 0, call: Call::Ping };
             // If the queue is full, the node must acknowledge other packets.
-            self.outbox.push(self.codec, &[ping], CLIENT_FRAME_MAX).ok();
+            self.send_queue.push(self.codec, &[ping], CLIENT_FRAME_MAX).ok();
         }
     }
 

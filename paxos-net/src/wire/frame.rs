@@ -1,7 +1,7 @@
 //! Frames on a QUIC stream: their format and their reader. Each frame is a length of 4 bytes,
 //! little-endian, and that number of bytes.
 
-mod outbox;
+mod send_queue;
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use tokio::time::{Instant, timeout_at};
 use crate::wire::codec::{Codec, SHARED_BYTES_MIN};
 use crate::wire::receipts::ReadBytes;
 
-pub(crate) use self::outbox::{NotQueued, Outbox, OutboxTotal};
+pub(crate) use self::send_queue::{NotQueued, SendQueue, SendQueueTotal};
 
 /// The first byte of a stream between nodes names its lane.
 pub(crate) const CONTROL: u8 = 0;

@@ -21,7 +21,7 @@ use crate::transport::congestion;
 use crate::wire::call_frames::ReceivedCall;
 use crate::wire::close::Close;
 use crate::wire::codec::Codec;
-use crate::wire::frame::{CLIENT_FRAME_MAX, Ended, FrameReader, Outbox, RESULT_FRAME_MAX};
+use crate::wire::frame::{CLIENT_FRAME_MAX, Ended, FrameReader, RESULT_FRAME_MAX, SendQueue};
 use crate::wire::protocol::client::EARLY_OPEN_ID;
 use crate::wire::protocol::{Call, ClientHello, ClientRequest, ClientResponse, Refused, Response};
 
@@ -46,8 +46,8 @@ pub(crate) async fn serve(
         shared.counts.handshakes_refused.warn(&identity, &Close::TOO_MANY);
         return Close::TOO_MANY.apply(&connection);
     };
-    let outbox = Outbox::within(shared.limits.client_queue_bytes, &shared.clients.queues);
-    let client = Arc::new(ClientConnection::new(codec, outbox));
+    let send_queue = SendQueue::within(shared.limits.client_queue_bytes, &shared.clients.queues);
+    let client = Arc::new(ClientConnection::new(codec, send_queue));
     let hello_result = timeout_at(deadline, exchange_hello(&shared, &connection, &client)).await;
     drop(half_open);
     let (send, mut reader, framework) = match hello_result.unwrap_or(Err(Close::NO_HELLO)) {
@@ -78,7 +78,7 @@ pub(crate) async fn serve(
     let replies = caller.replies.clone();
     let reason = serve_requests(&shared, &client, caller, send, reader).await;
     replies.close();
-    client.outbox.clear();
+    client.send_queue.clear();
     reason.apply(&connection);
     drop(permit);
 }
@@ -105,7 +105,10 @@ async fn exchange_hello(
     client.send_welcome(welcome).map_err(|_| Close::NO_HELLO)?;
     if sends_types {
         let types = [shared.service.types()];
-        client.outbox.push(client.codec, &types, RESULT_FRAME_MAX).map_err(|_| Close::NO_HELLO)?;
+        client
+            .send_queue
+            .push(client.codec, &types, RESULT_FRAME_MAX)
+            .map_err(|_| Close::NO_HELLO)?;
     }
     Ok((send, reader, version))
 }
@@ -143,7 +146,7 @@ async fn serve_requests(
     let writer = client.clone();
     let patience = shared.limits.response_deadline;
     let mut writing = JoinSet::new();
-    writing.spawn(async move { writer.outbox.drain_into(&mut send, patience).await });
+    writing.spawn(async move { writer.send_queue.drain_into(&mut send, patience).await });
     let reason = tokio::select! {
         biased;
         reason = reading => reason,

@@ -20,7 +20,8 @@ use crate::transport::limits::Limits;
 use crate::wire::close::Close;
 use crate::wire::codec::Codec;
 use crate::wire::frame::{
-    CONTROL, LANES, NotQueued, Outbox, PEER_FRAME_MAX, RELAY, RESULT_FRAME_MAX, SNAPSHOTS, VALUES,
+    CONTROL, LANES, NotQueued, PEER_FRAME_MAX, RELAY, RESULT_FRAME_MAX, SNAPSHOTS, SendQueue,
+    VALUES,
 };
 use crate::wire::protocol::{ClientResponse, Relay};
 use crate::wire::receipts::LaneBytes;
@@ -71,7 +72,7 @@ pub(super) struct LinkState {
     /// Why the peer refused the last dial, if it did.
     pub(super) refusal: Mutex<Option<String>>,
     /// The queue and the ledger of each lane, by its number.
-    outboxes: [Outbox; 4],
+    send_queues: [SendQueue; 4],
     ledgers: Mutex<[Ledger; 4]>,
     /// See [`LINGER`].
     lingering: Mutex<Vec<Message>>,
@@ -96,7 +97,7 @@ impl LinkState {
             codec,
             up: Mutex::new(None),
             refusal: Mutex::new(None),
-            outboxes: LANES.map(|lane| Outbox::new(limit(lane))),
+            send_queues: LANES.map(|lane| SendQueue::new(limit(lane))),
             ledgers: Mutex::default(),
             lingering: Mutex::default(),
             began_to_linger: Notify::new(),
@@ -110,8 +111,8 @@ impl LinkState {
         }
     }
 
-    pub(super) fn outbox(&self, lane: u8) -> &Outbox {
-        &self.outboxes[usize::from(lane)]
+    pub(super) fn send_queue(&self, lane: u8) -> &SendQueue {
+        &self.send_queues[usize::from(lane)]
     }
 
     /// The addresses to try, without repetitions.
@@ -194,7 +195,7 @@ impl LinkState {
         let up = self.up.lock();
         if up.as_ref().is_some_and(|(_, version)| *version >= message.since()) {
             let envelope = VersionEnvelope::new(message.since(), message);
-            let queued = self.outbox(CONTROL).push(self.codec, &[envelope], PEER_FRAME_MAX);
+            let queued = self.send_queue(CONTROL).push(self.codec, &[envelope], PEER_FRAME_MAX);
             self.count(queued.is_ok());
         }
     }
@@ -216,8 +217,8 @@ impl LinkState {
             return self.queue(RELAY, &relay, key);
         }
         let frame = VersionEnvelope::new(FrameworkVersion::V3, &relay);
-        self.push_once(SNAPSHOTS, key, |outbox| {
-            outbox.push_large(self.codec, &frame, size, RESULT_FRAME_MAX)
+        self.push_once(SNAPSHOTS, key, |send_queue| {
+            send_queue.push_large(self.codec, &frame, size, RESULT_FRAME_MAX)
         })
     }
 
@@ -269,8 +270,8 @@ impl LinkState {
             self.count(false);
             return false;
         }
-        self.push_once(lane, key, |outbox| {
-            outbox.push_sharing(self.codec, frame, batch, PEER_FRAME_MAX)
+        self.push_once(lane, key, |send_queue| {
+            send_queue.push_sharing(self.codec, frame, batch, PEER_FRAME_MAX)
         })
     }
 
@@ -279,13 +280,13 @@ impl LinkState {
         &self,
         lane: u8,
         key: Option<CopyKey>,
-        push: impl FnOnce(&Outbox) -> Result<usize, NotQueued>,
+        push: impl FnOnce(&SendQueue) -> Result<usize, NotQueued>,
     ) -> bool {
         let ledger = &mut self.ledgers.lock()[usize::from(lane)];
         if key.is_some_and(|key| ledger.has_copy(Instant::now(), key)) {
             return true;
         }
-        let queued = push(self.outbox(lane));
+        let queued = push(self.send_queue(lane));
         match queued {
             Ok(bytes) => ledger.on_queued(bytes, key),
             // A full queue is normal and is only counted.
@@ -337,8 +338,8 @@ impl LinkState {
         let was = self.up.lock().take();
         self.lingering.lock().clear();
         self.datagrams.lock().clear();
-        for outbox in &self.outboxes {
-            outbox.clear();
+        for send_queue in &self.send_queues {
+            send_queue.clear();
         }
         *self.ledgers.lock() = Default::default();
         was.inspect(|(connection, _)| Close::DONE.apply(connection)).is_some()

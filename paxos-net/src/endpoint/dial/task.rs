@@ -259,5 +259,5 @@ async fn write(connection: Connection, state: Arc<LinkState>, lane: u8) -> Resul
     stream.set_priority(priority).map_err(|_| WriteError::ClosedStream)?;
     stream.write_all(&[lane]).await?;
     // The idle timeout closes the connection if the peer does not answer.
-    state.outbox(lane).drain_into(&mut stream, Duration::MAX).await
+    state.send_queue(lane).drain_into(&mut stream, Duration::MAX).await
 }

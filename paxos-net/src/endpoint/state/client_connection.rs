@@ -12,13 +12,13 @@ use crate::endpoint::state::counts::Counts;
 use crate::endpoint::state::service::Replies;
 use crate::wire::call_frames::EnvelopedResponse;
 use crate::wire::codec::Codec;
-use crate::wire::frame::{CLIENT_FRAME_MAX, NotQueued, Outbox, RESULT_FRAME_MAX};
+use crate::wire::frame::{CLIENT_FRAME_MAX, NotQueued, RESULT_FRAME_MAX, SendQueue};
 use crate::wire::protocol::{ClientResponse, ClientWelcome, NOTIFICATION_ID, Response};
 
 /// The state of a client connection.
 pub(crate) struct ClientConnection {
     pub(crate) codec: Codec,
-    pub(crate) outbox: Outbox,
+    pub(crate) send_queue: SendQueue,
     in_flight: AtomicUsize,
     overflow: Notify,
     /// The addresses that were last sent to the client.
@@ -26,10 +26,10 @@ pub(crate) struct ClientConnection {
 }
 
 impl ClientConnection {
-    pub(crate) fn new(codec: Codec, outbox: Outbox) -> Self {
+    pub(crate) fn new(codec: Codec, send_queue: SendQueue) -> Self {
         ClientConnection {
             codec,
-            outbox,
+            send_queue,
             in_flight: AtomicUsize::new(0),
             overflow: Notify::new(),
             sent_addresses: Mutex::default(),
@@ -38,7 +38,7 @@ impl ClientConnection {
 
     /// The size of the responses that wait for the client, in bytes.
     pub(crate) fn queue_size(&self) -> usize {
-        self.outbox.size()
+        self.send_queue.size()
     }
 
     /// Closes the connection, because the client reads too slowly.
@@ -54,7 +54,7 @@ impl ClientConnection {
     /// Sends the first message.
     pub(crate) fn send_welcome(&self, welcome: ClientWelcome) -> Result<(), NotQueued> {
         self.sent_addresses.lock().clone_from(&welcome.addresses);
-        self.outbox.push(self.codec, &[welcome], CLIENT_FRAME_MAX)
+        self.send_queue.push(self.codec, &[welcome], CLIENT_FRAME_MAX)
     }
 
     /// Sends the addresses of the nodes if they differ from those sent last.
@@ -93,7 +93,7 @@ impl ClientConnection {
 
     /// Sends responses. If the queue is full, the connection is closed.
     pub(crate) fn respond(&self, responses: &[ClientResponse]) {
-        let push = |responses: &[_]| self.outbox.push(self.codec, responses, RESULT_FRAME_MAX);
+        let push = |responses: &[_]| self.send_queue.push(self.codec, responses, RESULT_FRAME_MAX);
         let queued = match push(responses) {
             Err(NotQueued::TooLarge) => responses.iter().try_for_each(|response| {
                 match push(std::slice::from_ref(response)) {
@@ -122,7 +122,7 @@ impl ClientConnection {
     /// Like [`Self::respond`], for a call in a JSON frame.
     pub(crate) fn respond_enveloped(&self, response: ClientResponse) {
         let frame = EnvelopedResponse::from(response);
-        if self.outbox.push(self.codec, &[frame], CLIENT_FRAME_MAX).is_err() {
+        if self.send_queue.push(self.codec, &[frame], CLIENT_FRAME_MAX).is_err() {
             self.overflow.notify_one();
         }
     }
@@ -130,10 +130,10 @@ impl ClientConnection {
     /// Queues a large response. Returns false if it, or its substitute, needs the ordinary queue.
     fn queue_large(&self, response: &mut ClientResponse) -> bool {
         let size = response.result_size();
-        *response = match self.outbox.push_large(self.codec, response, size, RESULT_FRAME_MAX) {
+        *response = match self.send_queue.push_large(self.codec, response, size, RESULT_FRAME_MAX) {
             Ok(_) => return true,
             // Other clients cannot block a result that fits into an ordinary frame.
-            Err(NotQueued::Full) if size <= CLIENT_FRAME_MAX && self.outbox.is_half_empty() => {
+            Err(NotQueued::Full) if size <= CLIENT_FRAME_MAX && self.send_queue.is_half_empty() => {
                 return false;
             }
             Err(NotQueued::Full) => response.postponed(),

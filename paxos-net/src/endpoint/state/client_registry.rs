@@ -10,14 +10,14 @@ use paxos_core::{NodeId, Slot};
 use crate::endpoint::state::client_connection::ClientConnection;
 use crate::endpoint::state::node_addresses::NodeAddresses;
 use crate::transport::limits::Limits;
-use crate::wire::frame::{IncompleteTotal, OutboxTotal};
+use crate::wire::frame::{IncompleteTotal, SendQueueTotal};
 
 /// The connections of clients, the limits that they share, and the addresses that they receive.
 pub(crate) struct ClientRegistry {
     addresses: Mutex<NodeAddresses>,
     connections: Mutex<Vec<Weak<ClientConnection>>>,
     /// The responses that wait for all clients.
-    pub(crate) queues: Arc<OutboxTotal>,
+    pub(crate) queues: Arc<SendQueueTotal>,
     pub(crate) incomplete_requests: Arc<IncompleteTotal>,
     /// The number of connections of each identity.
     per_identity: Mutex<BTreeMap<String, usize>>,
@@ -31,7 +31,7 @@ impl ClientRegistry {
         ClientRegistry {
             addresses: Mutex::new(addresses),
             connections: Mutex::default(),
-            queues: OutboxTotal::new(limits.client_queues_bytes),
+            queues: SendQueueTotal::new(limits.client_queues_bytes),
             incomplete_requests: IncompleteTotal::new(limits.incomplete_requests_bytes),
             per_identity: Mutex::default(),
             per_identity_max: limits.connections_per_identity,

@@ -15,7 +15,7 @@ use super::{ENVELOPE, HEADER, append};
 use crate::wire::codec::Codec;
 use crate::wire::large_frames::{LargeFrames, LargeTotal};
 
-/// An outbox keeps a buffer of up to this many bytes. One copy is cheaper than growing a new one.
+/// A queue keeps a buffer of up to this many bytes. One copy is cheaper than growing a new one.
 const KEPT_BYTES_MAX: usize = 4 << 10;
 
 /// A new buffer begins with the size of the last write, up to this many bytes.
@@ -24,7 +24,7 @@ const EXPECTED_BYTES_MAX: usize = 32 << 10;
 /// Frames that wait to be written. Frames that are queued during a write are sent together in the
 /// next one.
 #[derive(Debug)]
-pub(crate) struct Outbox {
+pub(crate) struct SendQueue {
     /// Payloads that were not copied, each after the bytes that precede it. `waiting` follows, and
     /// is locked first.
     shared: Mutex<Vec<Bytes>>,
@@ -37,12 +37,12 @@ pub(crate) struct Outbox {
     limit: usize,
     /// The size of the frames that are not written yet.
     bytes: AtomicUsize,
-    total: Arc<OutboxTotal>,
+    total: Arc<SendQueueTotal>,
 }
 
-/// The size of all frames that wait in several outboxes.
+/// The size of all frames that wait in several queues.
 #[derive(Debug)]
-pub(crate) struct OutboxTotal {
+pub(crate) struct SendQueueTotal {
     limit: usize,
     bytes: AtomicUsize,
     large: Arc<Mutex<LargeTotal>>,
@@ -50,11 +50,11 @@ pub(crate) struct OutboxTotal {
     pub(crate) exceeded: Notify,
 }
 
-impl OutboxTotal {
+impl SendQueueTotal {
     /// A total with a limit in bytes.
     pub(crate) fn new(limit: usize) -> Arc<Self> {
         let (bytes, large) = Default::default();
-        Arc::new(OutboxTotal { limit, bytes, large, exceeded: Notify::new() })
+        Arc::new(SendQueueTotal { limit, bytes, large, exceeded: Notify::new() })
     }
 
     /// Whether the limit is exceeded.
@@ -72,20 +72,29 @@ pub(crate) enum NotQueued {
     TooLarge,
 }
 
-impl Outbox {
+impl SendQueue {
     /// An empty queue for up to `limit` bytes.
     pub(crate) fn new(limit: usize) -> Self {
-        Self::within(limit, &OutboxTotal::new(usize::MAX))
+        Self::within(limit, &SendQueueTotal::new(usize::MAX))
     }
 
     /// An empty queue for up to `limit` bytes that counts towards a total.
-    pub(crate) fn within(limit: usize, total: &Arc<OutboxTotal>) -> Self {
+    pub(crate) fn within(limit: usize, total: &Arc<SendQueueTotal>) -> Self {
         let (shared, waiting) = Default::default();
         let bytes = AtomicUsize::new(0);
         let large = Mutex::new(LargeFrames::new(total.large.clone()));
         let expected_bytes = AtomicUsize::new(0);
         let total = total.clone();
-        Outbox { shared, waiting, expected_bytes, large, wake: Notify::new(), limit, bytes, total }
+        SendQueue {
+            shared,
+            waiting,
+            expected_bytes,
+            large,
+            wake: Notify::new(),
+            limit,
+            bytes,
+            total,
+        }
     }
 
     /// Queues the frames of several values: all or none. An empty queue accepts one frame above its
@@ -99,7 +108,7 @@ impl Outbox {
         self.push_counted(codec, values, frame_max).map(drop)
     }
 
-    /// Like [`Outbox::push`], and returns the size of the frames.
+    /// Like [`SendQueue::push`], and returns the size of the frames.
     pub(crate) fn push_counted<T: Serialize>(
         &self,
         codec: Codec,
@@ -129,7 +138,7 @@ impl Outbox {
         Ok(added)
     }
 
-    /// Like [`Outbox::push_counted`] for one value. If `payload` is large and its last field, QUIC
+    /// Like [`Self::push_counted`] for one value. If `payload` is large and its last field, QUIC
     /// gets it without a copy.
     pub(crate) fn push_sharing(
         &self,
@@ -194,7 +203,7 @@ impl Outbox {
         self.size() <= self.limit / 2
     }
 
-    /// Drops all frames, also those that were being written. [`Outbox::drain_into`] must not run.
+    /// Drops all frames, also those that were being written. [`Self::drain_into`] must not run.
     pub(crate) fn clear(&self) {
         let mut waiting = self.waiting.lock();
         waiting.clear();
@@ -278,7 +287,7 @@ impl Outbox {
     }
 }
 
-impl Drop for Outbox {
+impl Drop for SendQueue {
     fn drop(&mut self) {
         self.total.bytes.fetch_sub(self.bytes.load(Ordering::Relaxed), Ordering::Relaxed);
     }
@@ -294,16 +303,19 @@ mod tests {
     async fn a_large_payload_is_sent_in_order_and_without_a_copy() {
         let (value, payload) = proposal(SHARED_BYTES_MIN);
         for (codec, shared) in [(Codec::Binary, 1), (Codec::Json, 0)] {
-            let outbox = Outbox::new(1 << 20);
+            let send_queue = SendQueue::new(1 << 20);
             let mut expected = Vec::new();
             let mut chunks = Vec::new();
             // Only the second frame ends with its payload.
             for frame in [Err((&value, 1)), Ok(&value), Err((&value, 2))] {
                 let size = append(&mut expected, codec, &frame, 1 << 20).unwrap();
-                assert_eq!(outbox.push_sharing(codec, &frame, Some(&payload), 1 << 20), Ok(size));
+                assert_eq!(
+                    send_queue.push_sharing(codec, &frame, Some(&payload), 1 << 20),
+                    Ok(size)
+                );
             }
-            outbox.take(&mut chunks).await;
-            assert!(chunks.concat() == expected && outbox.size() == expected.len());
+            send_queue.take(&mut chunks).await;
+            assert!(chunks.concat() == expected && send_queue.size() == expected.len());
             assert_eq!(
                 chunks.iter().filter(|chunk| chunk.as_ptr() == payload.as_ptr()).count(),
                 shared
@@ -314,29 +326,29 @@ mod tests {
     #[test]
     fn a_shared_payload_counts_towards_the_limits() {
         let (value, payload) = proposal(20_000);
-        let outbox = Outbox::new(30_000);
-        let push = |max| outbox.push_sharing(Codec::Binary, &value, Some(&payload), max).err();
+        let send_queue = SendQueue::new(30_000);
+        let push = |max| send_queue.push_sharing(Codec::Binary, &value, Some(&payload), max).err();
         let expected = [Some(NotQueued::TooLarge), None, Some(NotQueued::Full)];
         assert_eq!([20_000, 21_000, 21_000].map(push), expected);
-        outbox.clear();
-        assert!(outbox.size() == 0 && outbox.shared.lock().is_empty());
+        send_queue.clear();
+        assert!(send_queue.size() == 0 && send_queue.shared.lock().is_empty());
     }
 
     #[tokio::test]
     async fn a_lost_connection_leaves_no_bytes_behind() {
-        let outbox = Outbox::new(16);
-        outbox.push(Codec::Binary, &["a text longer than that"], 100).unwrap();
+        let send_queue = SendQueue::new(16);
+        send_queue.push(Codec::Binary, &["a text longer than that"], 100).unwrap();
         // The connection is lost while these bytes are written.
-        outbox.take(&mut Vec::new()).await;
-        assert_eq!(outbox.push(Codec::Binary, &["b"], 100), Err(NotQueued::Full));
-        outbox.clear();
-        assert_eq!((outbox.size(), outbox.push(Codec::Binary, &["b"], 100)), (0, Ok(())));
+        send_queue.take(&mut Vec::new()).await;
+        assert_eq!(send_queue.push(Codec::Binary, &["b"], 100), Err(NotQueued::Full));
+        send_queue.clear();
+        assert_eq!((send_queue.size(), send_queue.push(Codec::Binary, &["b"], 100)), (0, Ok(())));
     }
 
     #[test]
     fn the_total_counts_all_frames_that_are_not_written() {
-        let total = OutboxTotal::new(100);
-        let queues = [(); 2].map(|()| Outbox::within(1000, &total));
+        let total = SendQueueTotal::new(100);
+        let queues = [(); 2].map(|()| SendQueue::within(1000, &total));
         let text = "x".repeat(55);
         queues.iter().for_each(|queue| queue.push(Codec::Binary, &[&text], 1000).unwrap());
         assert!(total.is_exceeded() && queues[0].size() == 60);
@@ -348,14 +360,17 @@ mod tests {
 
     #[test]
     fn a_full_queue_drops_the_newest_and_an_empty_one_takes_any_frame() {
-        let outbox = Outbox::new(16);
-        assert_eq!(outbox.push(Codec::Binary, &["a text longer than that"], 100), Ok(()));
-        assert_eq!(outbox.push(Codec::Binary, &["b"], 100), Err(NotQueued::Full));
-        outbox.clear();
+        let send_queue = SendQueue::new(16);
+        assert_eq!(send_queue.push(Codec::Binary, &["a text longer than that"], 100), Ok(()));
+        assert_eq!(send_queue.push(Codec::Binary, &["b"], 100), Err(NotQueued::Full));
+        send_queue.clear();
         let several = ["a text longer than that", "b"];
-        assert_eq!(outbox.push(Codec::Binary, &several, 100), Err(NotQueued::Full));
-        assert_eq!(outbox.push(Codec::Binary, &["a", "b"], 100), Ok(()));
-        assert_eq!(outbox.push(Codec::Binary, &["0123456789", "b"], 9), Err(NotQueued::TooLarge));
-        assert_eq!(outbox.waiting.lock().len(), 12);
+        assert_eq!(send_queue.push(Codec::Binary, &several, 100), Err(NotQueued::Full));
+        assert_eq!(send_queue.push(Codec::Binary, &["a", "b"], 100), Ok(()));
+        assert_eq!(
+            send_queue.push(Codec::Binary, &["0123456789", "b"], 9),
+            Err(NotQueued::TooLarge)
+        );
+        assert_eq!(send_queue.waiting.lock().len(), 12);
     }
 }
