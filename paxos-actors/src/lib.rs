@@ -110,6 +110,7 @@ pub use crate::database::rollback::Rollback;
 pub use crate::database::state_machine::DiskStateMachine;
 pub use crate::node::builder::NodeBuilder;
 pub use crate::node::config::NodeConfig;
+pub use crate::node::delivery::{DeliveryResult, Undeliverable};
 pub use crate::node::formation::config::PeerConfig;
 pub use crate::node::handle::NodeHandle;
 pub use crate::node::node_of::NodeOf;
@@ -117,8 +118,8 @@ pub use crate::node::proxy::ActorProxy;
 pub use crate::node::started::Node;
 #[doc(no_inline)]
 pub use paxos_core::{
-    Access, AccessContext, ActorMessage, Context, Encoding, NodeId, StateMachine, Time, Topic,
-    forward_state_machine,
+    Access, AccessContext, ActorMessage, Context, Encoding, NodeId, Outbox, Scheduled,
+    StateMachine, Time, Topic, forward_state_machine,
 };
 #[doc(inline)]
 pub use paxos_macros::{actor_of_actors as actor, data_of_actors as data};
@@ -129,8 +130,8 @@ pub use paxos_net::{Client, ClientOf};
 pub mod service {
     #[doc(no_inline)]
     pub use paxos_core::{
-        EncodingError, Event, FrameworkVersion, IdempotencyKey, NoSeed, Position, Rejection,
-        RestoreError, SessionId, SessionLimits, Slot, service::batch::COMMAND_MAX,
+        CommandMessage, EncodingError, Event, FrameworkVersion, IdempotencyKey, NoSeed, Position,
+        Rejection, RestoreError, SessionId, SessionLimits, Slot, service::batch::COMMAND_MAX,
     };
 
     #[doc(no_inline)]

@@ -80,13 +80,18 @@ pub use crate::service::event_buffer::{EventBuffer, EventBufferOptions, Page, re
 pub use crate::service::events::{FILTER_BYTES_MAX, FILTERS_MAX};
 pub use crate::service::key_use::KeyUse;
 pub use crate::service::limits::{RESULT_MAX, TOPIC_MAX, check_event_size, oversized_reply};
+pub use crate::service::pending::entry::{PendingDue, PendingEntry, PendingState};
+pub use crate::service::pending::requests::{
+    PendingOrder, PendingPage, PendingQuery, PendingSelection,
+};
+pub use crate::service::pending::table::{PENDING_BYTES_MAX, PendingSummary};
 pub use crate::service::read_memo::{ReadMemo, RecordedRead, detach_memos};
 pub use crate::service::replica::conversion::change_service;
 pub use crate::service::replica::cursor::{LogClocks, LogCursor};
 pub use crate::service::replica::dropping::drops_in_snapshot;
 pub use crate::service::replica::history_mark::HistoryMark;
-pub use crate::service::replica::keys::is_key_lookup;
 pub use crate::service::replica::overdue::OverdueTimer;
+pub use crate::service::replica::queries::is_for_replica;
 pub use crate::service::replica::results::StateCopy;
 pub use crate::service::replica::snapshot::{service_of_snapshot, snapshot_for_new_cluster};
 pub use crate::service::replica::streams::{SnapshotEncoder, SnapshotSource, read_snapshot};
@@ -96,8 +101,8 @@ pub use crate::service::replica::{Applied, Outcome, Replica};
 pub use crate::service::snapshot_schedule::SnapshotSchedule;
 pub use crate::service::state_stream::read_state;
 pub use crate::service::values::{
-    check_query_version, decode_new_request, decode_request, decode_result, encode_answer,
-    encode_request, fingerprint_of,
+    check_not_internal, check_query_version, decode_new_request, decode_request, decode_result,
+    encode_answer, encode_request, fingerprint_of,
 };
 pub use crate::upkeep::announcer::Announcer;
 pub use crate::upkeep::comparison::ComparisonStatus;

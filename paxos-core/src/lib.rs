@@ -7,6 +7,7 @@
 //! | to | use |
 //! |---|---|
 //! | write a service | [`actor`], [`data`] and [`Context`], or the trait [`StateMachine`] |
+//! | act later, or outside of the cluster | [`Context::send_after`] and [`Outbox`] |
 //! | choose how its types are stored | [`Encoding`] |
 //! | control access | [`Access`] and [`AccessContext`] |
 //! | receive its events | [`Topic`], [`Event`], [`TopicFilter`] and [`Position`] |
@@ -141,7 +142,9 @@ pub use crate::service::access::{Access, AccessContext};
 pub use crate::service::actor_message::ActorMessage;
 pub use crate::service::context::{Context, NoSeed};
 pub use crate::service::events::{Event, Position, TopicFilter};
+pub use crate::service::outbox::Outbox;
 pub use crate::service::rejection::Rejection;
+pub use crate::service::scheduled::{CommandMessage, Scheduled};
 pub use crate::service::state_machine::{RestoreError, StateMachine};
 pub use crate::service::topic::Topic;
 

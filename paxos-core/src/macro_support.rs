@@ -20,6 +20,7 @@ pub use crate::service::actor_table::{
 use crate::service::actor_table::{ErrorText, SchemaSource};
 pub use crate::service::context::Context;
 pub use crate::service::events::TopicFilter;
+pub use crate::service::scheduled::CommandMessage;
 pub use crate::service::state_machine::StateMachine;
 
 /// The status of an error without `#[status]`.

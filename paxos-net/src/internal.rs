@@ -3,6 +3,7 @@
 pub use crate::admin::backup::{LogConnection, forget_backups};
 pub use crate::admin::drops::read_failure;
 pub use crate::admin::founding::{SendOrderError, send_order};
+pub use crate::admin::pending::{order_pending, read_pending};
 pub use crate::admin::rejoin::RejoinPlan;
 pub use crate::admin::replicas::KeepCall;
 pub use crate::client::basis::SharedBasis;
@@ -62,6 +63,7 @@ pub use crate::wire::finding::{CatchUpProgress, CatchUpStep};
 pub use crate::wire::founding::{FoundingOrder, OrderAnswer};
 pub use crate::wire::frame;
 pub use crate::wire::frame::{CLIENT_FRAME_MAX, FrameDecoder, PEER_FRAME_MAX, append};
+pub use crate::wire::pending::PendingStatus;
 pub use crate::wire::protocol::VERSION;
 pub use crate::wire::protocol::change::MembershipRequest;
 pub use crate::wire::protocol::client::{

@@ -29,6 +29,7 @@
 //! | to | use |
 //! |---|---|
 //! | write a service | [`actor`], [`data`], [`Context`] and [`Topic`] |
+//! | act later, or outside of the cluster | [`Context::send_after`], [`Outbox`] and [`Program::deliver`] |
 //! | call it from Rust | [`ClientOf`] and [`client`] |
 //! | get the whole program | [`main`] |
 //! | add routes, tasks or subcommands | [`program()`] and [`Program`] |
@@ -56,8 +57,9 @@ mod subcommands;
 pub use paxos_actors::macro_support;
 #[doc(no_inline)]
 pub use paxos_actors::{
-    AccessContext, ActorProxy, ClientOf, Context, Encoding, Node, NodeOf, OnDisk, PeerConfig,
-    Rollback, ServiceRefusal, StateMachine, Time, Topic, client, http, service,
+    AccessContext, ActorProxy, ClientOf, Context, DeliveryResult, Encoding, Node, NodeOf, OnDisk,
+    Outbox, PeerConfig, Rollback, Scheduled, ServiceRefusal, StateMachine, Time, Topic,
+    Undeliverable, client, http, service,
 };
 #[doc = include_str!("actor.md")]
 #[doc(inline)]

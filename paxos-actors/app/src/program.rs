@@ -14,9 +14,12 @@ use paxos_actors::http::{
 };
 use paxos_actors::internal::with_program_version;
 use paxos_actors::node::bootstrap::Preset;
-use paxos_actors::{ClientOf, DiskStateMachine, NodeBuilder, NodeHandle, NodeOf, OnDisk};
-use paxos_core::StateMachine;
+use paxos_actors::{
+    ClientOf, DeliveryResult, DiskStateMachine, NodeBuilder, NodeHandle, NodeOf, OnDisk,
+};
 use paxos_core::internal::MethodKind;
+use paxos_core::{Outbox, StateMachine};
+use serde::de::DeserializeOwned;
 
 use crate::cli::exit::Exit;
 use crate::cli::options::declare_service;
@@ -176,6 +179,18 @@ impl<S: StateMachine> Program<S> {
         })
     }
 
+    /// Passes the effects of an outbox to `handler`, on the leader: see [`NodeOf::deliver`].
+    pub fn deliver<E: DeserializeOwned + 'static>(
+        self,
+        outbox: Outbox<E>,
+        handler: impl AsyncFn(E, u64) -> DeliveryResult + 'static,
+    ) -> Self {
+        self.task(async move |node| {
+            node.deliver(outbox, |effect, id| handler(effect, id)).await;
+            Ok(())
+        })
+    }
+
     /// Like [`Program::task`], with a handle that lacks the types of the service.
     pub fn on_node<F>(mut self, task: impl Fn(NodeHandle) -> F + 'static) -> Self
     where
@@ -274,6 +289,7 @@ impl<S: StateMachine> Program<S> {
             BuiltIn::Lease(lease) => lease.run(output),
             BuiltIn::Keys(keys) => keys.run(output),
             BuiltIn::Drops(command) => command.run(output),
+            BuiltIn::Pending(command) => command.run::<S>(output),
             BuiltIn::Replicas(command) => command.run(output),
             BuiltIn::Export(command) => command.run::<S>(output),
             BuiltIn::ManPages(command) => command.run(line()),

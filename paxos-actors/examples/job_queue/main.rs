@@ -1,5 +1,5 @@
-//! A job queue inside an axum application. Every node takes jobs, and only the leader runs them.
-//! Run it with `cargo run --example job_queue --`:
+//! A job queue inside an axum application. Every node takes jobs, and the leader runs each of them
+//! at least once. Run it with `cargo run --example job_queue --`:
 //!
 //! ```text
 //! export PAXOS_PEERS=h1:7400,h2:7400,h3:7400 PAXOS_SECRET=...    # from `openssl rand -hex 32`
@@ -8,6 +8,7 @@
 //! curl http://127.0.0.1:8080/jobs -H 'Idempotency-Key: invoice-17' -d 'send the invoice'
 //! curl http://127.0.0.1:8080/jobs/at/1900000000 -d 'send a reminder'    # seconds since 1970
 //! curl http://127.0.0.1:8080/jobs
+//! curl http://127.0.0.1:8080/jobs/ID -X DELETE
 //! curl http://127.0.0.1:8080/readyz    # also /livez and /metrics
 //! ```
 //!
@@ -18,32 +19,34 @@ mod queue;
 mod routes;
 #[cfg(test)]
 mod tests;
-mod worker;
 
 use std::time::Duration;
 
 use paxos_actors::node::bootstrap::{InitOptions, init};
-use paxos_actors::{Node, NodeBuilder, NodeId, NodeOf, PeerConfig};
+use paxos_actors::{DeliveryResult, Node, NodeBuilder, NodeId, NodeOf, PeerConfig};
 use tokio::net::TcpListener;
 use tokio::time::timeout;
 
 use crate::queue::{Job, Queue};
-use crate::worker::work;
 
 /// Long enough for the restarts with which the cluster drops a command that panics.
 const CALL_TIMEOUT: Duration = Duration::from_secs(20);
 
 const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Runs the worker and the web server until one of them or the node fails.
+/// A job can run again after a failure. A real one passes the id of the effect to its receiver, for
+/// example as an idempotency key.
+async fn perform(job: Job, effect: u64) -> DeliveryResult {
+    println!("job {}: {:?} (effect {effect})", job.id, job.text);
+    Ok(())
+}
+
+/// Runs the jobs and the web server until that server or the node fails.
 async fn serve(node: NodeOf<Queue>, listener: TcpListener) -> anyhow::Result<()> {
-    let print = async |job: Job| println!("job {}: {:?}", job.id, job.text);
-    let worker = tokio::spawn(node.lead(move |client, _| work(client, print)));
+    tokio::spawn(node.deliver(Queue::DUE, perform));
     tokio::select! {
         stopped = axum::serve(listener, routes::of(node.clone())) => Ok(stopped?),
         failure = node.failed() => Err(failure.into()),
-        // A leader without its worker would block the queue.
-        Err(panic) = worker => Err(panic.into()),
     }
 }
 

@@ -2,15 +2,14 @@
 
 use axum::extract::{Path, State};
 use axum::http::{HeaderMap, StatusCode};
-use axum::routing::{get, post};
+use axum::routing::{delete, get, post};
 use axum::{Json, Router};
 use paxos_actors::NodeOf;
 use paxos_actors::client::ClientError;
 use paxos_actors::node::{HealthFinding, Severity};
-use paxos_actors::service::IdempotencyKey;
 use serde_json::{Value, json};
 
-use crate::queue::{Command, Job, Queue};
+use crate::queue::{Queue, calls};
 
 type Node = State<NodeOf<Queue>>;
 type Answer<T> = Result<Json<T>, (StatusCode, Json<Value>)>;
@@ -20,45 +19,39 @@ pub fn of(node: NodeOf<Queue>) -> Router {
     Router::new()
         .route("/jobs", get(list).post(add))
         .route("/jobs/at/{due}", post(add_at))
+        .route("/jobs/{id}", delete(cancel))
         .route("/readyz", get(readiness))
         .route("/livez", get(liveness))
         .route("/metrics", get(metrics))
         .with_state(node)
 }
 
-async fn add(State(node): Node, headers: HeaderMap, text: String) -> Answer<Option<Job>> {
-    execute(&node, &headers, &Command::Add(text)).await
+async fn add(node: Node, headers: HeaderMap, text: String) -> Answer<u64> {
+    add_at(node, Path(0), headers, text).await
 }
 
+/// A request with a key can be repeated at any node, and adds its job once. All callers share the
+/// keys here. With logins, call `with_identity` on the client, which gives each user their own.
 async fn add_at(
     State(node): Node,
     Path(due): Path<u64>,
     headers: HeaderMap,
     text: String,
-) -> Answer<Option<Job>> {
-    execute(&node, &headers, &Command::AddAt { text, due }).await
+) -> Answer<u64> {
+    let add = calls::Add { text, due };
+    let id = match headers.get("idempotency-key") {
+        Some(key) => node.client().send_once(&key.as_bytes().escape_ascii().to_string(), add).await,
+        None => node.client().send(add).await,
+    };
+    answer(&node, id).await
 }
 
-/// A request with a key can be repeated at any node, and adds its job once. All callers share the
-/// keys here. With logins, call `with_identity` on the client, which gives each user their own.
-async fn execute(
-    node: &NodeOf<Queue>,
-    headers: &HeaderMap,
-    command: &Command,
-) -> Answer<Option<Job>> {
-    let reply = match headers.get("idempotency-key") {
-        Some(key) => {
-            let key = key.as_bytes().escape_ascii().to_string();
-            let key = IdempotencyKey::new(&key, json!(command).to_string().as_bytes());
-            node.client().execute_once(key, command).await
-        }
-        None => node.client().execute(command).await,
-    };
-    answer(node, reply).await
+async fn cancel(State(node): Node, Path(id): Path<u64>) -> Answer<bool> {
+    answer(&node, node.client().send(calls::Cancel { id }).await).await
 }
 
 async fn list(State(node): Node) -> Answer<Queue> {
-    answer(&node, node.client().query(&None).await).await
+    answer(&node, node.client().send(calls::List).await).await
 }
 
 async fn readiness(State(node): Node) -> Probe<()> {

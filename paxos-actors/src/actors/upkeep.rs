@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use actix::{Actor, ActorContext, Context, Handler, Recipient};
 use paxos_core::internal::{
-    Measurements, Paths, Readings, Upkeep, UpkeepEffect, UpkeepInput, format_duration,
+    Measurements, Paths, Readings, Upkeep, UpkeepEffect, UpkeepInput, UpkeepStatus, format_duration,
 };
 use paxos_core::{Effect, FrameworkVersion, Input, NodeId, RoleKind, Time};
 
@@ -145,9 +145,13 @@ impl UpkeepActor {
     }
 
     fn publish(&self) {
+        let awaited = |status: &UpkeepStatus| {
+            let outbox_end = status.replica.map(|replica| replica.pending.outbox_end);
+            (status.leader, status.fencing_number, outbox_end)
+        };
         let new = self.upkeep.status();
         self.router.upkeep.status.send_if_modified(|status| {
-            let wakes = (status.leader, status.fencing_number) != (new.leader, new.fencing_number);
+            let wakes = awaited(status) != awaited(new);
             status.clone_from(new);
             wakes
         });

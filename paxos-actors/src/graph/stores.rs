@@ -15,6 +15,7 @@ use crate::actors::state::memory::MemoryStore;
 use crate::actors::state::{NodeStore, StoreRules};
 use crate::runtime::messages::PooledAnswers;
 use crate::runtime::router::SharedRouter;
+use crate::runtime::service::AnyService;
 use crate::runtime::snapshot_status::ExportStatus;
 
 /// What the apply actor, the snapshot store and the gateway each need of the node's store.
@@ -35,6 +36,7 @@ pub(super) struct DatabaseWiring {
 /// With a database, it also starts the export actor, which ends with the result.
 pub(super) fn choose(
     state: &mut State,
+    service: &AnyService,
     wiring: DatabaseWiring,
     router: &SharedRouter,
 ) -> ChosenStore {
@@ -44,7 +46,7 @@ pub(super) fn choose(
         return ChosenStore {
             for_apply: Box::new(store.clone()),
             for_snapshots: Arc::new(store),
-            for_gateway: StoreRules::default(),
+            for_gateway: StoreRules { adds_data: service.adds_data, has_query_pool: false },
         };
     };
     committer.has_threads = wiring.has_threads;

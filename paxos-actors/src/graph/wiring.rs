@@ -149,7 +149,7 @@ impl Graph {
                 snapshot_store: mailboxes.snapshot_store.address().recipient(),
                 gateway: mailboxes.gateway.address().recipient(),
             };
-            let chosen = stores::choose(&mut state, wiring, &router);
+            let chosen = stores::choose(&mut state, &config.service, wiring, &router);
             store_rules = chosen.for_gateway;
 
             let learner = parts::learner(config, &run, state.learner);

@@ -178,6 +178,8 @@ mod tests {
         kind: MethodKind::Command,
         doc: "",
         since: 1,
+        is_internal: false,
+        adds_data: true,
         tag: "Tag",
         result_tag: None,
         has_braces: true,

@@ -28,7 +28,7 @@ fn own_target(method: &ActorMethod) -> Option<(Method, &'static str)> {
 /// The HTTP methods and paths of all methods of an actor.
 pub(super) fn targets(service: &ServiceCalls) -> Vec<(Method, String)> {
     let mut targets = Vec::new();
-    for method in service.actor.map_or(&[][..], |actor| actor.methods) {
+    for method in service.actor.into_iter().flat_map(ActorTable::public_methods) {
         targets.extend(own_target(method).map(|(verb, path)| (verb, path.into())));
         if service.has_generic_routes() {
             targets.push((Method::POST, path_of(method)));
@@ -85,7 +85,7 @@ fn find(
 ) -> Result<&'static ActorMethod, HttpError> {
     let actor = service.actor.expect("only an actor has these paths");
     actor.method(kind, name).ok_or_else(|| {
-        let text = match actor.methods.iter().find(|method| method.name == name) {
+        let text = match actor.public_methods().find(|method| method.name == name) {
             Some(method) => {
                 format!("`{name}` is a {}: use {}", method.kind.name(), path_of(method))
             }

@@ -18,7 +18,7 @@ pub(super) fn insert_into(api: &mut Value, actor: &ActorTable, has_named_paths: 
     settings.definitions_path = OWN_SCHEMAS.into();
     let mut generator = settings.into_generator();
     let mut operations = Vec::new();
-    for method in actor.methods {
+    for method in actor.public_methods() {
         let mut add = |verb: &str, path: &str, id: String| {
             let operation = operation(method, verb, path, id, &mut generator);
             operations.push((path.to_owned(), verb.to_ascii_lowercase(), operation));

@@ -2,7 +2,7 @@
 
 use prometheus::Opts;
 
-const HELP: [(&str, &str); 47] = [
+const HELP: [(&str, &str); 51] = [
     ("paxos_finding", "1 while the node has a finding with this symptom."),
     ("paxos_leader", "The id of the leader; 0 if the node knows none."),
     ("paxos_is_leader", "1 if this node leads."),
@@ -26,6 +26,10 @@ const HELP: [(&str, &str); 47] = [
     ("paxos_queue_bytes", "Bytes that wait in a queue."),
     ("paxos_waiting_requests", "Requests that wait at the gateway."),
     ("paxos_sessions", "Open client sessions."),
+    ("paxos_pending_entries", "Scheduled messages and effects: waiting, suspended or dead."),
+    ("paxos_pending_bytes", "What they count towards their limit of 256 MiB."),
+    ("paxos_pending_longest_wait_seconds", "The age of the oldest effect or due message."),
+    ("paxos_pending_stuck", "1 while some of them need an operator."),
     ("paxos_backups", "Continuous backups that have reported within an hour."),
     ("paxos_backup_lag_seconds", "The longest lag of these backups."),
     ("paxos_backup_gaps", "The most gaps in the log of one of these backups."),

@@ -65,6 +65,7 @@ impl Metrics {
         self.describe_cluster(&mut page, report);
         self.describe_log(&mut page, report);
         describe_keys(&mut page, report);
+        describe_pending(&mut page, report);
         describe_backups(&mut page, report);
         self.describe_network(&mut page, report);
         page.add(self.commits.collect());
@@ -177,6 +178,21 @@ fn describe_keys(page: &mut MetricPage, status: &NodeStatus) {
     page.gauge("paxos_idempotency_keys", usage.keys as f64);
     page.gauge("paxos_idempotency_key_bytes", usage.bytes as f64);
     page.gauge("paxos_idempotency_key_share_ratio", usage.percent_of_share() as f64 / 100.0);
+}
+
+fn describe_pending(page: &mut MetricPage, status: &NodeStatus) {
+    let pending = status.facts.pending.unwrap_or_default();
+    for (kind, count) in [
+        ("message", pending.messages),
+        ("effect", pending.effects),
+        ("suspended", pending.suspended),
+        ("dead", pending.dead),
+    ] {
+        page.labelled_gauge("paxos_pending_entries", "kind", kind, count as f64);
+    }
+    page.gauge("paxos_pending_bytes", pending.bytes as f64);
+    page.gauge("paxos_pending_longest_wait_seconds", pending.longest_wait_s as f64);
+    page.gauge("paxos_pending_stuck", f64::from(!pending.problems().is_empty()));
 }
 
 /// The count is replicated, so it outlives the restarts that precede each drop.

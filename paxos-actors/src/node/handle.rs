@@ -51,6 +51,7 @@ struct HandleState {
     supervision: NodeSupervision,
     order: watch::Sender<Order>,
     leadership: WatchedValue<Leadership>,
+    outbox_end: WatchedValue<u64>,
     failure: WatchedValue<Option<Arc<Failure>>>,
 }
 
@@ -73,6 +74,7 @@ pub(super) struct HandleEnds {
     graph: ValueWriter<String>,
     pub(super) order: watch::Receiver<Order>,
     leadership: ValueWriter<Leadership>,
+    outbox_end: ValueWriter<u64>,
     /// Invariant: every clone lives until the node has released its ports and files.
     pub(super) failure: ValueWriter<Option<Arc<Failure>>>,
 }
@@ -82,6 +84,7 @@ impl NodeHandle {
         let (order, ordered) = watch::channel(Order::Run);
         let (graph_writer, graph) = ordered_watch::new(node.graph.description.clone());
         let (leadership_writer, leadership) = ordered_watch::new(Leadership::default());
+        let (outbox_end_writer, outbox_end) = ordered_watch::new(0);
         let (failure_writer, failure) = ordered_watch::new(None);
         let ends = HandleEnds {
             client: node.graph.listener.client.clone(),
@@ -90,6 +93,7 @@ impl NodeHandle {
             graph: graph_writer,
             order: ordered,
             leadership: leadership_writer,
+            outbox_end: outbox_end_writer,
             failure: failure_writer,
         };
         let state = HandleState {
@@ -104,6 +108,7 @@ impl NodeHandle {
             supervision,
             order,
             leadership,
+            outbox_end,
             failure,
         };
         (NodeHandle { state: Arc::new(state), client: ends.client.clone() }, ends)
@@ -210,6 +215,11 @@ impl NodeHandle {
         self.state.leadership.subscribe()
     }
 
+    /// It changes when the replica of this node has new effects that may be delivered.
+    pub(super) fn outbox_end(&self) -> watch::Receiver<u64> {
+        self.state.outbox_end.subscribe()
+    }
+
     /// Starts `task` each time that this node becomes the leader, and cancels it when that
     /// leadership ends. The argument is the [fencing number](Leadership::fencing_number). A task
     /// that returns starts again with the next leadership.
@@ -292,6 +302,10 @@ impl HandleEnds {
 
     pub(super) fn publish(&self, leadership: Leadership) {
         self.leadership.set_if(leadership, |present| *present != leadership);
+    }
+
+    pub(super) fn publish_outbox_end(&self, end: u64) {
+        self.outbox_end.set_if(end, |present| *present != end);
     }
 
     /// The node does no more work. Only the first reason counts.

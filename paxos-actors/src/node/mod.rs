@@ -7,6 +7,7 @@ pub(crate) mod admin;
 pub mod bootstrap;
 pub(crate) mod builder;
 pub(crate) mod config;
+pub(crate) mod delivery;
 mod disk_watch;
 mod external_detector;
 pub(crate) mod formation;

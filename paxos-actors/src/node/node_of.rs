@@ -5,9 +5,11 @@ use std::ops::Deref;
 use std::time::Duration;
 
 use actix::{Actor, Addr};
-use paxos_core::StateMachine;
+use paxos_core::{Outbox, StateMachine};
 use paxos_net::{ClientError, ClientOf};
+use serde::de::DeserializeOwned;
 
+use super::delivery::{DeliveryResult, deliver};
 use super::handle::{NodeHandle, during_each_leadership};
 use super::proxy::ActorProxy;
 
@@ -68,6 +70,35 @@ impl<S: StateMachine> NodeOf<S> {
     {
         let client = self.client();
         during_each_leadership(self.leadership(), move |fence| task.clone()(client.clone(), fence))
+    }
+
+    /// Passes the effects of an outbox to `handler` while this node leads. Call it on every node,
+    /// and await or spawn the result. It completes when the node has stopped.
+    ///
+    /// The handler also gets the id of the effect. **An effect can arrive more than once**, so the
+    /// receiver should ignore an id that it knows. The order is not promised.
+    ///
+    /// After an error, a panic or the [timeout](Outbox::with_timeout), the effect is repeated with
+    /// a pause that doubles from 1 s to 10 minutes. It becomes *dead* if the error is
+    /// [`Undeliverable`](crate::Undeliverable), or if it still fails after 24 hours. It then stays
+    /// until an operator retries or discards it. No effect waits for another one that has failed.
+    ///
+    /// The attempts share one task, so the handler must not block.
+    pub fn deliver<E, H, F>(
+        &self,
+        outbox: Outbox<E>,
+        handler: H,
+    ) -> impl Future<Output = ()> + use<S, E, H, F>
+    where
+        E: DeserializeOwned,
+        H: FnOnce(E, u64) -> F + Clone,
+        F: Future<Output = DeliveryResult>,
+    {
+        let client = self.handle.client();
+        let end = self.handle.outbox_end();
+        during_each_leadership(self.leadership(), move |fence| {
+            deliver(outbox, handler.clone(), client.clone(), end.clone(), fence)
+        })
     }
 }
 

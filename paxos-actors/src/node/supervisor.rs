@@ -333,7 +333,7 @@ async fn ends_within(limit: Duration, release: impl Future<Output = ()>) -> bool
     false
 }
 
-/// Publishes the leader until the node fails or has to stop.
+/// Publishes the leader and the end of the outboxes, until the node fails or has to stop.
 async fn watch(ends: &HandleEnds, node: &mut RunningNode) -> Failure {
     let router = node.graph.actors.router.clone();
     let mut reports = router.upkeep.status.subscribe();
@@ -344,6 +344,8 @@ async fn watch(ends: &HandleEnds, node: &mut RunningNode) -> Failure {
             leadership.fencing_number = None;
         }
         ends.publish(leadership);
+        let replica = reports.borrow().replica;
+        ends.publish_outbox_end(replica.map_or(0, |replica| replica.pending.outbox_end));
         tokio::select! {
             biased;
             failure = node.failed() => return failure,

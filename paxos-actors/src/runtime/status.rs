@@ -5,7 +5,9 @@ use std::time::SystemTime;
 use paxos_core::internal::{CommandPlace, Life, SlotWait};
 use paxos_core::{Slot, Status};
 use paxos_net::NodeStatus;
-use paxos_net::internal::{DroppedCommand, DroppedCommands, NodeFacts, Versions, is_admin};
+use paxos_net::internal::{
+    DroppedCommand, DroppedCommands, NodeFacts, PendingStatus, Versions, is_admin,
+};
 
 use crate::runtime::health;
 use crate::runtime::peers::Peers;
@@ -55,6 +57,11 @@ pub(crate) fn of_node(
         _ => None,
     };
 
+    let has_outboxes = setup.actor.is_some_and(|actor| !actor.outboxes.is_empty());
+    let date = router.clock.date();
+    let pending =
+        upkeep.replica.map(|replica| PendingStatus::new(&replica.pending, date, has_outboxes));
+
     let mut network = setup.network.clone();
     network.links = upkeep.links;
     if let Some(replica) = upkeep.replica {
@@ -81,6 +88,7 @@ pub(crate) fn of_node(
         facts: NodeFacts {
             holds_upgrade: upkeep.holds_upgrade || holds_service,
             program_version: setup.program_version.map(str::to_owned),
+            pending,
         },
         refused_by: links.map(|links| links.refusals()).unwrap_or_default(),
         alarms: health::alarms(router),

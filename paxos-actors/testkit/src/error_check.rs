@@ -51,8 +51,9 @@ impl ErrorCheck {
                 (None, _) => {}
             }
         })?;
-        // With a key, `on_session_end` has run too, and may have made the change.
-        changed.retain(|index| !has_key(value, *index));
+        // A scheduled message has no outcome, and no caller who could rely on its error. With a
+        // key, `on_session_end` has run too, and may have made the change.
+        changed.retain(|index| *index < applied.outcomes.len() && !has_key(value, *index));
         let mut outcomes = changed.iter().map(|index| &applied.outcomes[*index]);
         let finding = outcomes.find_map(finding_of::<S>);
         Ok((applied, finding))

@@ -5,7 +5,7 @@
 //! | [`Local`] | what your unit tests assert about one replica |
 //! | [`check()`] | broken invariants, panics, results that differ between replicas, and types or fields that do not survive the encoding |
 //! | [`compatible`] | changes by which a new program misreads the data of an earlier one |
-//! | [`cluster()`] | mistakes of clients and leader tasks under crashes, pauses and partitions |
+//! | [`cluster()`] | mistakes of clients, leader tasks and the handlers of outboxes under crashes, pauses and partitions |
 //!
 //! ```
 //! use paxos_actors::{actor, data};

@@ -4,16 +4,19 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use paxos_core::internal::{ActorRequest, ActorResponse, Operation, Outcome, check_query_version};
+use paxos_core::internal::{
+    ActorRequest, ActorResponse, Operation, Outcome, PendingOrder, PendingSelection, PendingState,
+    check_not_internal, check_query_version,
+};
 use paxos_core::{
-    ActorMessage, Encoding, IdempotencyKey, Rejection, SessionId, StateMachine, Time, Topic,
-    TopicFilter,
+    ActorMessage, Encoding, IdempotencyKey, Outbox, Rejection, SessionId, StateMachine, Time,
+    Topic, TopicFilter,
 };
 use serde::de::DeserializeOwned;
 
 use crate::driver::Driver;
 use crate::finding::{Finding, FindingKind, expect};
-use crate::values::{self, CallResult, check_events, unreadable};
+use crate::values::{self, CallResult, check_events, pending_entries, unreadable};
 
 /// The identity of the client, unless the test names one.
 const CLIENT: &str = "client/ada";
@@ -94,7 +97,7 @@ impl<S: StateMachine> Local<S> {
     ///
     /// # Errors
     /// [`DENIED`](crate::DENIED), the reason of a [`ServiceRefusal`](paxos_actors::ServiceRefusal),
-    /// or that the cluster does not run the version of the call.
+    /// that the command is internal, or that the cluster does not run the version of the call.
     #[track_caller]
     pub fn try_send_as<M: ActorMessage<S>>(
         &mut self,
@@ -104,6 +107,7 @@ impl<S: StateMachine> Local<S> {
         let response = match message.into_request() {
             ActorRequest::Command(command) => {
                 // A leader would keep it out of the log.
+                check_not_internal::<S>(&command).map_err(|why| why.to_string())?;
                 let needs = S::introduced_in(&command);
                 let runs = self.driver.version();
                 if needs > runs {
@@ -124,6 +128,42 @@ impl<S: StateMachine> Local<S> {
     #[track_caller]
     pub fn take_published<E: DeserializeOwned>(&mut self, topic: Topic<E>, key: &str) -> Vec<E> {
         self.take_events(topic.filter(key).text())
+    }
+
+    /// Removes the effects of an outbox as their delivery would, and returns them in the order in
+    /// which they were put. It also does so after [`restore_backup`](Self::restore_backup).
+    #[track_caller]
+    pub fn take_effects<E: DeserializeOwned>(&mut self, outbox: Outbox<E>) -> Vec<E> {
+        let mut effects = Vec::new();
+        let mut delivered = Vec::new();
+        let name = Some(outbox.name().to_owned());
+        let selection = PendingSelection { name, ..PendingSelection::default() };
+        for (id, entry) in pending_entries(&self.driver.replica, &selection, 0) {
+            if entry.is_effect() && !entry.is_dead() {
+                let decoded = Encoding::decode_known(&entry.content);
+                effects.push(expect(decoded.map_err(|error| unreadable("An effect", error))));
+                delivered.push(id);
+            }
+        }
+        if !delivered.is_empty() {
+            let command = PendingOrder::Settle { delivered, dead: Vec::new() }.encode();
+            let session = self.driver.open_session("app");
+            let settle = Operation::Run { session, sequence: 1, command };
+            self.driver.operate(vec![("app", settle), ("app", Operation::Close { session })]);
+        }
+        effects
+    }
+
+    /// The scheduled messages and effects that have failed for good, each as `name: reason`. That
+    /// includes a message that the access rule has denied.
+    pub fn dead_entries(&self) -> Vec<String> {
+        let selection = PendingSelection { is_dead: true, ..PendingSelection::default() };
+        let entries = pending_entries(&self.driver.replica, &selection, 0).into_iter();
+        let described = entries.filter_map(|(_, entry)| match entry.state {
+            PendingState::Dead(reason) => Some(format!("{}: {reason}", entry.name)),
+            PendingState::Waiting | PendingState::Suspended => None,
+        });
+        described.collect()
     }
 
     /// Runs a command as the client `client/ada`.
@@ -220,7 +260,8 @@ impl<S: StateMachine> Local<S> {
         expect(decoded.map_err(|error| unreadable("An event", error)))
     }
 
-    /// Lets time pass. Each timer runs at its deadline, and idle sessions expire.
+    /// Lets time pass. Scheduled messages and timers run at their deadlines, and idle sessions
+    /// expire.
     pub fn advance(&mut self, duration: Duration) {
         self.advance_up_to(duration, usize::MAX);
     }

@@ -4,8 +4,8 @@ use std::fmt::Display;
 
 use bytes::Bytes;
 use paxos_core::internal::{
-    ContentHash, RESULT_MAX, Replica, check_event_size, decode_request, decode_result,
-    encode_request, marks,
+    ContentHash, PendingEntry, PendingQuery, PendingSelection, RESULT_MAX, Replica,
+    check_event_size, decode_request, decode_result, encode_request, marks,
 };
 use paxos_core::service::batch::COMMAND_MAX;
 use paxos_core::{Event, StateMachine};
@@ -110,4 +110,21 @@ fn check_size(bytes: &[u8], limit: usize) -> Result<(), String> {
 
 pub(crate) fn unreadable(what: &str, why: impl Display) -> Finding {
     Finding::new(FindingKind::Encoding, format!("{what} does not survive the encoding: {why}"))
+}
+
+/// The selected scheduled messages and effects from this id on.
+pub(crate) fn pending_entries<S: StateMachine>(
+    replica: &Replica<S>,
+    selection: &PendingSelection,
+    from: u64,
+) -> Vec<(u64, PendingEntry)> {
+    let mut entries = Vec::new();
+    let mut rest = Some(from);
+    while let Some(from) = rest {
+        let query = PendingQuery::List { selection: selection.clone(), from };
+        let page = replica.pending_page(&query, replica.time());
+        entries.extend(page.entries);
+        rest = page.rest;
+    }
+    entries
 }

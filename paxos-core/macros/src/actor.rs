@@ -26,6 +26,8 @@ pub(crate) struct Actor {
     pub(crate) methods: Vec<Method>,
     pub(crate) gauges: Vec<Method>,
     pub(crate) topics: Vec<TopicItem>,
+    /// The constants with `#[outbox]`.
+    pub(crate) outboxes: Vec<Ident>,
     pub(crate) hooks: Vec<ImplItem>,
 }
 
@@ -58,13 +60,15 @@ impl Actor {
         let hooks = block.items.extract_if(.., take_hook_mark).collect();
         let mut methods = Vec::new();
         let mut topics = Vec::new();
+        let mut outboxes = Vec::new();
         for item in &mut block.items {
             match item {
                 ImplItem::Fn(function) => {
                     methods.extend(Method::take_from(function, options.rules, mistakes));
                 }
                 ImplItem::Const(constant) => {
-                    topics.extend(TopicItem::take_from(constant, mistakes))
+                    topics.extend(TopicItem::take_from(constant, mistakes));
+                    outboxes.extend(take_outbox(constant, mistakes));
                 }
                 _ => {}
             }
@@ -87,6 +91,7 @@ impl Actor {
             methods,
             gauges,
             topics,
+            outboxes,
             hooks,
         };
         actor.remove_namesakes(mistakes);
@@ -195,14 +200,23 @@ impl Actor {
         self.methods = kept;
     }
 
+    /// Whether a method or a topic that callers can reach has its own rule.
+    pub(crate) fn has_public_rules(&self) -> bool {
+        self.public_rules().any(|(_, allow)| allow.is_some())
+    }
+
+    fn public_rules(&self) -> impl Iterator<Item = (&Ident, &Option<Expr>)> {
+        let methods = self.methods.iter().filter(|method| !method.is_internal);
+        let of_methods = methods.map(|method| (&method.function, &method.allow));
+        of_methods.chain(self.topics.iter().map(|topic| (&topic.ident, &topic.allow)))
+    }
+
     /// With the default rule, a forgotten method would be open to every client.
     fn check_rules(&self, mistakes: &mut Mistakes) {
-        let of_methods = self.methods.iter().map(|method| (&method.function, &method.allow));
-        let items = of_methods.chain(self.topics.iter().map(|topic| (&topic.ident, &topic.allow)));
-        if self.options.allow.is_some() || items.clone().all(|(_, allow)| allow.is_none()) {
+        if self.options.allow.is_some() || !self.has_public_rules() {
             return;
         }
-        for (ident, _) in items.filter(|(_, allow)| allow.is_none()) {
+        for (ident, _) in self.public_rules().filter(|(_, allow)| allow.is_none()) {
             let text = "other items have an access rule: add `allow = ...` to this mark, or to \
                         `#[actor]` as the default";
             mistakes.add(ident, text);
@@ -279,6 +293,19 @@ impl TopicItem {
         }));
         Some(TopicItem { ident: constant.ident.clone(), allow })
     }
+}
+
+fn take_outbox(constant: &mut ImplItemConst, mistakes: &mut Mistakes) -> Option<Ident> {
+    let Some(mark) = marks::take(&mut constant.attrs, "outbox") else {
+        // `restore` and `status` would not say that its delivery is paused.
+        if marks::last_word(&constant.ty).is_some_and(|word| word == "Outbox") {
+            mistakes.add(&constant.ident, "mark this constant with `#[outbox]`");
+        }
+        return None;
+    };
+    let text = "`#[outbox]` has no options";
+    mistakes.ok(marks::read_options(&mark, |_, option| Err(option.error(text))));
+    Some(constant.ident.clone())
 }
 
 fn storage_of(store: &Path) -> syn::Result<Storage> {

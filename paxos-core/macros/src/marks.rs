@@ -101,11 +101,18 @@ pub(crate) fn public_name(
 
 /// The last word of the path of a type, such as `Context` for `paxos_app::Context<'_>`.
 pub(crate) fn last_word(of: &Type) -> Option<&Ident> {
-    match of {
+    match without_groups(of) {
         Type::Path(path) => path.path.segments.last().map(|segment| &segment.ident),
-        Type::Group(group) => last_word(&group.elem),
         _ => None,
     }
+}
+
+/// A type that comes from a parameter of `macro_rules!` has invisible brackets around it.
+pub(crate) fn without_groups(mut of: &Type) -> &Type {
+    while let Type::Group(group) = of {
+        of = &group.elem;
+    }
+    of
 }
 
 /// A type as people write it. The printed tokens have a blank between all words.

@@ -113,6 +113,24 @@ fn message(actor: &Actor, method: &Method, has_actix: bool) -> TokenStream {
             }
         }
     });
+    let name = &method.name;
+    let for_schedules = (method.mark == Mark::Command).then(|| {
+        quote! {
+            impl #support::CommandMessage for #message {
+                type Command = #requests;
+
+                #[inline]
+                fn name(&self) -> &'static str {
+                    #name
+                }
+
+                #[inline]
+                fn into_command(self) -> #requests {
+                    self.into()
+                }
+            }
+        }
+    });
     quote! {
         #[doc = #doc]
         #[doc(hidden)]
@@ -156,6 +174,7 @@ fn message(actor: &Actor, method: &Method, has_actix: bool) -> TokenStream {
             }
         }
 
+        #for_schedules
         #for_actix
     }
 }

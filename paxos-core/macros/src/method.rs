@@ -45,6 +45,7 @@ pub(crate) struct Method {
     pub(crate) allow: Option<Expr>,
     pub(crate) route: Option<MethodRoute>,
     pub(crate) adds_data: bool,
+    pub(crate) is_internal: bool,
     /// Whether its variant has no braces, as in the enum of a service that has become an actor.
     pub(crate) is_unit_variant: bool,
 }
@@ -85,6 +86,7 @@ struct MethodOptions {
     http: Option<LitStr>,
     answer: Option<Ident>,
     adds_data: Option<LitBool>,
+    is_internal: bool,
     is_unit_variant: bool,
 }
 
@@ -121,6 +123,7 @@ impl Method {
             },
             since: since.unwrap_or(1),
             allow: options.allow,
+            is_internal: options.is_internal,
             route: None,
             adds_data: options.adds_data.is_none_or(|adds_data| adds_data.value),
             is_unit_variant: options.is_unit_variant,
@@ -135,6 +138,9 @@ impl Method {
             if names[..index].contains(&argument.name.as_str()) {
                 mistakes.add(&argument.ident, "another argument has this name: choose a new one");
             }
+        }
+        if let Some(http) = options.http.as_ref().filter(|_| method.is_internal) {
+            mistakes.add(http, "no caller reaches an internal command: remove this path");
         }
         let parse = |http| mistakes.ok(MethodRoute::parse(http, mark == Mark::Query, &names));
         method.route = options.http.and_then(parse);
@@ -197,9 +203,11 @@ impl MethodOptions {
                 (_, "http") => options.http = Some(option.value()?.parse()?),
                 (_, "unit_variant") => options.is_unit_variant = true,
                 (Mark::Command, "adds_data") => options.adds_data = Some(option.value()?.parse()?),
+                (Mark::Command, "internal") => options.is_internal = true,
                 (Mark::Query, "answer") => options.answer = Some(option.value()?.parse()?),
                 (Mark::Command, _) => {
-                    let text = "expected `allow`, `since`, `name`, `http` or `adds_data`";
+                    let text =
+                        "expected `allow`, `since`, `name`, `http`, `internal` or `adds_data`";
                     return Err(option.error(text));
                 }
                 (Mark::Query, _) => {
@@ -229,7 +237,7 @@ impl Parameter {
                 return Parameter::State;
             }
         };
-        let word = match &*typed.ty {
+        let word = match marks::without_groups(&typed.ty) {
             Type::Reference(reference) => marks::last_word(&reference.elem).map(Ident::to_string),
             _ => None,
         };

@@ -151,17 +151,33 @@ fn access_rule(actor: &Actor, variables: &Variables) -> Option<TokenStream> {
     });
     let of_topics: Vec<_> = of_topics.collect();
     let has_own_rules = !of_methods.is_empty() || !of_topics.is_empty();
+    // Only the actor itself sends these, so its default for callers does not apply.
+    let internal = actor.methods.iter().filter(|method| method.is_internal);
+    let of_internal = internal.filter(|method| method.allow.is_none()).map(|method| {
+        let pattern = actor.variant_with_fields(method);
+        quote!(#support::Access::Command(#pattern) => true,)
+    });
     let default = match &actor.options.allow {
         Some(rule) if !has_own_rules && is_true(rule) => return None,
         Some(rule) => quote!(#rule),
-        None if has_own_rules => quote!(false),
-        None => return Some(quote!(#caller.user().is_none())),
+        None if actor.has_public_rules() => quote!(false),
+        None => {
+            return Some(quote!({
+                let caller = &#caller;
+                match #request {
+                    #(#of_methods)*
+                    #(#of_internal)*
+                    _ => caller.user().is_none(),
+                }
+            }));
+        }
     };
     let topics = actor.topics.iter().map(|topic| &topic.ident);
     Some(quote!({
         let caller = &#caller;
         match #request {
             #(#of_methods)*
+            #(#of_internal)*
             // The node asks again for the topic of each event.
             #support::Access::Watch(#support::TopicFilter::Prefix(_)) => true,
             #support::Access::Watch(#support::TopicFilter::Exact(#request)) => {

@@ -27,6 +27,18 @@ pub(crate) fn emit(actor: &Actor) -> TokenStream {
             #support::ActorTopic::of(&Self::#ident)
         })
     });
+    let outboxes = actor.outboxes.iter().enumerate().map(|(index, ident)| {
+        let earlier = &actor.outboxes[..index];
+        let support = actor.support_at(ident.span());
+        // One handler would get the effects of the other.
+        quote_spanned!(ident.span()=> {
+            #(::core::assert!(
+                !#support::is_same_text(Self::#ident.name(), Self::#earlier.name()),
+                "another outbox has this name: give each its own"
+            );)*
+            Self::#ident.name()
+        })
+    });
     let gauges = actor
         .gauges
         .iter()
@@ -47,6 +59,7 @@ pub(crate) fn emit(actor: &Actor) -> TokenStream {
             methods: &[#(#methods),*],
             removed: &[#(#removed),*],
             topics: const { &[#(#topics),*] },
+            outboxes: const { &[#(#outboxes),*] },
             gauges: &[#(#gauges),*],
             error_in: |#value| {
                 #(#errors)*
@@ -82,7 +95,7 @@ pub(crate) fn since_of(actor: &Actor, mark: Mark, request: &Ident) -> TokenStrea
 
 fn entry(actor: &Actor, method: &Method) -> TokenStream {
     let support = &actor.support;
-    let Method { name, doc, since, .. } = method;
+    let Method { name, doc, since, is_internal, adds_data, .. } = method;
     let kind = if method.mark == Mark::Command { quote!(Command) } else { quote!(Query) };
     let tag = method.tag();
     let result_tag = method.result_tag();
@@ -115,6 +128,8 @@ fn entry(actor: &Actor, method: &Method) -> TokenStream {
         kind: #support::MethodKind::#kind,
         doc: #doc,
         since: #since,
+        is_internal: #is_internal,
+        adds_data: #adds_data,
         tag: #tag,
         result_tag: #result_tag,
         has_braces: #has_braces,

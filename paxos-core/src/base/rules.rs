@@ -57,6 +57,12 @@ impl FrameworkVersion {
         self >= Self::V5
     }
 
+    /// A service can schedule messages and fill outboxes.
+    #[doc(hidden)]
+    pub fn has_pending_entries(self) -> bool {
+        self >= Self::V5
+    }
+
     /// The log can order a comparison of the live states, and a replica that differs stops serving.
     #[doc(hidden)]
     pub fn stops_differing_replicas(self) -> bool {

@@ -24,7 +24,8 @@ struct VariantFound(Option<EnumVariant>);
 type Name = &'static str;
 
 impl EnumVariant {
-    /// It looks into options and newtypes. `None` if the value is no enum, or one with `tag` or `untagged`.
+    /// It looks into options and newtypes. `None` if the value is no enum, or one with `tag` or
+    /// `untagged`.
     #[inline]
     pub fn of(value: &impl Serialize) -> Option<Self> {
         value.serialize(VariantProbe).err()?.0

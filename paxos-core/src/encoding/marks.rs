@@ -15,6 +15,7 @@ const FAILURE: [u8; 10] = *b"\xc1\xe7\x9d\xb3\xf5\x8a\xd6\xa9\xec\x82";
 const REPLAYED: [u8; 10] = *b"\xc1\xe7\x9d\xb3\xf5\x8a\xd6\xa9\xec\x83";
 pub(crate) const MEMO_LOOKUP: [u8; 10] = *b"\xc1\xe7\x9d\xb3\xf5\x8a\xd6\xa9\xec\x84";
 pub(crate) const KEY_LOOKUP: [u8; 10] = *b"\xc1\xe7\x9d\xb3\xf5\x8a\xd6\xa9\xec\x85";
+pub(crate) const PENDING: [u8; 10] = *b"\xc1\xe7\x9d\xb3\xf5\x8a\xd6\xa9\xec\x86";
 
 /// The reason of a failure begins with this if it is a refusal. So an older client shows it too.
 const REFUSED: &str = "refused: ";

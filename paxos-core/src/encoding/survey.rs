@@ -88,6 +88,13 @@ impl ContentHash {
         Ok(Walk { names_fields: true, ..walk }.through(value)?.hash)
     }
 
+    /// Like [`ContentHash::of_named_fields`], without the position of the outermost variant. That
+    /// of a command moves when its actor gains a method.
+    pub(crate) fn of_arguments<T: Serialize>(command: &T) -> Result<Self, EncodingError> {
+        let walk = Walk::<true>::new::<T>(Encoding::SelfDescribing, usize::MAX);
+        Ok(Walk { names_fields: true, skips_variant: true, ..walk }.through(command)?.hash)
+    }
+
     /// Whether the two values are equal, except perhaps for the order within sequences.
     pub fn has_same_elements(self, other: Self) -> bool {
         self.unordered == other.unordered
@@ -148,6 +155,8 @@ struct Walk<const HASHES: bool> {
     parts_left: usize,
     /// See [`ContentHash::of_named_fields`]. Variants, `Some` and elements then count as content.
     names_fields: bool,
+    /// Whether the next variant with named fields or without any counts as the first of its enum.
+    skips_variant: bool,
 }
 
 type Name = &'static str;
@@ -175,6 +184,7 @@ impl<const HASHES: bool> Walk<HASHES> {
             current: type_name::<T>(),
             parts_left: usize::MAX,
             names_fields: false,
+            skips_variant: false,
         }
     }
 
@@ -187,6 +197,10 @@ impl<const HASHES: bool> Walk<HASHES> {
     fn tag(&mut self, number: u64) {
         self.add(number);
         self.count_structure();
+    }
+
+    fn position(&mut self, variant: u32) -> u64 {
+        if HASHES && std::mem::take(&mut self.skips_variant) { 0 } else { variant.into() }
     }
 
     fn count_structure(&mut self) {
@@ -342,7 +356,8 @@ impl<'a, const HASHES: bool> Serializer for &'a mut Walk<HASHES> {
     }
 
     fn serialize_unit_variant(self, _: Name, index: u32, _: Name) -> Result<(), Stop> {
-        self.leaf(index.into(), true)
+        let position = self.position(index);
+        self.leaf(position, true)
     }
 
     fn serialize_newtype_struct<T: Serialize + ?Sized>(
@@ -414,7 +429,8 @@ impl<'a, const HASHES: bool> Serializer for &'a mut Walk<HASHES> {
         _: Name,
         length: usize,
     ) -> Result<Fields<'a, HASHES>, Stop> {
-        self.tag(index.into());
+        let position = self.position(index);
+        self.tag(position);
         self.serialize_struct(name, length)
     }
 

@@ -90,6 +90,10 @@ pub enum Input {
     /// Whether the replica of this node applies no commands, whatever its log does. A slow log then
     /// does not excuse [`DiskCondition::Stalled`](crate::protocol::local::DiskCondition::Stalled).
     ReplicaStuck(bool),
+    /// Whether this node waits for the switch to a version of the framework. Meanwhile it proposes
+    /// no higher version of the service, which may need what the switch brings.
+    #[doc(hidden)]
+    AwaitsSwitch(bool),
     /// The node offers its peers no snapshot that ends before this slot. A replica that differs
     /// from others offers none at all, and a kept one only its live state.
     #[doc(hidden)]

@@ -83,6 +83,12 @@ pub enum LocalMessage {
         /// When the next timer is due, in replicated time: `Replica::next_deadline`.
         at: Option<Time>,
     },
+    /// Driver to proposer: more scheduled messages are due than the last slot could run. The next
+    /// batch follows at once, although batches without commands usually keep a distance.
+    ServiceBacklog {
+        /// The first slot that is not applied.
+        next: Slot,
+    },
     /// Driver to learner: a fetched snapshot is stored and synced. The learner continues after it.
     Restored(Restored),
     /// Snapshot sync to acceptor, learner and election: synced snapshots cover these slots.

@@ -73,7 +73,8 @@ pub fn receivers(message: &Message) -> &'static [RoleKind] {
         Message::Local(message) => match message {
             LocalMessage::Propose { .. }
             | LocalMessage::ConfirmRead { .. }
-            | LocalMessage::ServiceDeadline { .. } => &[Proposer],
+            | LocalMessage::ServiceDeadline { .. }
+            | LocalMessage::ServiceBacklog { .. } => &[Proposer],
             LocalMessage::Read { .. } | LocalMessage::Restored(_) => &[Learner],
             LocalMessage::MissingSlots { .. } => &[SnapshotSync, Election],
             LocalMessage::SnapshotsStored { .. } => &[SnapshotSync],

@@ -194,6 +194,7 @@ impl Display for LocalMessage {
             LocalMessage::ServiceDeadline { next, at } => {
                 write!(f, "due from {next}{}", Maybe(" at", *at))
             }
+            LocalMessage::ServiceBacklog { next } => write!(f, "backlog from {next}"),
             LocalMessage::MissingSlots { peer, end } => {
                 write!(f, "missing-slots {peer} snapshot {end}")
             }

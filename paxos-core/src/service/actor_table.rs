@@ -8,6 +8,7 @@ use schemars::{Schema, SchemaGenerator};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use crate::encoding::enum_variant::EnumVariant;
 use crate::encoding::json::to_json;
 use crate::encoding::{Encoding, EncodingError};
 use crate::service::topic::Topic;
@@ -32,6 +33,8 @@ pub struct ActorTable {
     pub removed: &'static [&'static str],
     /// The declared topics.
     pub topics: &'static [ActorTopic],
+    /// The names of the declared outboxes.
+    pub outboxes: &'static [&'static str],
     /// In the order of [`StateMachine::read_gauges`](crate::StateMachine::read_gauges).
     pub gauges: &'static [ActorGauge],
     /// The error in a reply or an answer, if its method has returned `Err`.
@@ -60,6 +63,10 @@ pub struct ActorMethod {
     pub doc: &'static str,
     /// The first version that has it.
     pub since: u32,
+    /// Whether only the actor itself calls it, by a scheduled message.
+    pub is_internal: bool,
+    /// Whether the leader refuses it while there is no room.
+    pub adds_data: bool,
     /// The name of its variant among the commands or queries.
     pub tag: &'static str,
     /// The name of its variant among the replies or answers; `None` if those are no enum.
@@ -133,9 +140,29 @@ impl ActorTable {
         self.methods.iter().filter(move |method| method.kind == kind)
     }
 
-    /// The command or query with this name.
+    /// The commands and queries that callers can reach.
+    pub fn public_methods(&self) -> impl Iterator<Item = &'static ActorMethod> + use<> {
+        self.methods.iter().filter(|method| !method.is_internal)
+    }
+
+    /// The command or query with this name, if callers can reach it.
     pub fn method(&self, kind: MethodKind, name: &str) -> Option<&'static ActorMethod> {
-        self.methods_of(kind).find(|method| method.name == name)
+        self.public_methods().find(|method| method.kind == kind && method.name == name)
+    }
+
+    /// The method that runs a command of this actor.
+    pub fn method_of_command(&self, command: &impl Serialize) -> Option<&'static ActorMethod> {
+        self.methods_of(MethodKind::Command).nth(EnumVariant::of(command)?.index as usize)
+    }
+
+    /// The table, if it has an internal method. So other services pay for no check.
+    pub(crate) const fn if_any_internal(table: Option<&Self>) -> Option<&Self> {
+        let Some(ActorTable { methods, .. }) = table else { return None };
+        let mut index = 0;
+        while index < methods.len() && !methods[index].is_internal {
+            index += 1;
+        }
+        if index < methods.len() { table } else { None }
     }
 
     /// Whether a reply or an answer is an `Err`.

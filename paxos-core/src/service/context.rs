@@ -1,5 +1,6 @@
 //! What a call into a service knows, and what it leaves besides its reply.
 
+use std::any::TypeId;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -14,12 +15,15 @@ use crate::encoding::survey::ContentHash;
 use crate::encoding::{Encoding, marks};
 use crate::service::access::AccessContext;
 use crate::service::events::{Event, Position};
+use crate::service::pending::changes::{PendingChange, PendingChanges};
+use crate::service::pending::entry::{PendingDue, PendingEntry};
 
 /// The year 2112 in microseconds since 1970. It leaves 2^52 numbers below 2^53, up to which JSON
 /// parsers are exact.
 const DATE_NUMBER_MAX: u64 = 1 << 52;
 
-/// The context of a call. It has the same contents on every node, and it publishes events.
+/// The context of a call. It has the same contents on every node, and it publishes events
+/// and schedules messages.
 #[derive(Debug)]
 pub struct Context<'a> {
     /// The slot that is being applied.
@@ -30,7 +34,7 @@ pub struct Context<'a> {
     pub time: Time,
     /// The version of the service that the cluster runs in this slot.
     pub version: u32,
-    /// The session of the command; 0 in calls without a command.
+    /// The session of the command; 0 in a scheduled message, and in calls without a command.
     pub session: SessionId,
     /// The [identity](AccessContext::identity) of the caller; empty in calls without a command.
     pub identity: &'a str,
@@ -46,6 +50,9 @@ pub struct Context<'a> {
     pub(crate) writes: u64,
     /// The random bytes that the call has not drawn yet.
     pub(crate) random: Option<RandomStream>,
+    pub(crate) pending: PendingChanges,
+    /// Whether the command is a scheduled message.
+    pub(crate) is_scheduled: bool,
 }
 
 /// The cluster has no seed for random bytes: see [`Context::fill_random`].
@@ -54,13 +61,15 @@ pub struct Context<'a> {
 #[non_exhaustive]
 pub struct NoSeed;
 
-/// The events, the digest and the random bytes of a context, for [`Context::roll_back`].
+/// What a call has left in its context so far, for [`Context::roll_back`].
 #[derive(Clone, Copy, Debug)]
 pub struct ContextSavepoint {
     events: usize,
     digest: u64,
     writes: u64,
     random: Option<RandomStream>,
+    pending_changes: usize,
+    next_pending_id: u64,
 }
 
 /// A copy of a [`Context`], for a database that has to repeat a call after a rollback.
@@ -77,6 +86,7 @@ pub struct SavedContext {
     date: Option<Duration>,
     first_number: u64,
     random: Option<RandomStream>,
+    next_pending_id: u64,
 }
 
 impl<'a> Context<'a> {
@@ -105,6 +115,8 @@ impl<'a> Context<'a> {
             digest: 0,
             writes: 0,
             random: None,
+            pending: PendingChanges::default(),
+            is_scheduled: false,
         }
     }
 
@@ -226,19 +238,61 @@ impl<'a> Context<'a> {
         self.writes = self.writes.wrapping_add(XxHash3_64::oneshot_with_seed(content.exact, key));
     }
 
-    /// The present events, digest and position in the random bytes.
-    pub fn savepoint(&self) -> ContextSavepoint {
-        let Context { digest, writes, random, .. } = *self;
-        ContextSavepoint { events: self.events.len(), digest, writes, random }
+    /// The id for the next scheduled message or effect.
+    ///
+    /// It is at least the date in microseconds. So a cluster that was created again, restored or
+    /// rolled back uses no id that a receiver has already seen.
+    #[track_caller]
+    pub(crate) fn next_pending_id(&self) -> u64 {
+        assert!(
+            self.framework.has_pending_entries(),
+            "this slot precedes the switch to release 0.6.0, so it can neither schedule a message \
+             nor fill an outbox: raise the version of the service, and do that only if \
+             `context.version` is the new one. In a unit test, use `paxos_testkit::Local`"
+        );
+        let of_date = self.date.and_then(Self::number_of_date).unwrap_or(0);
+        self.pending.next_id.max(self.first_number).max(of_date)
     }
 
-    /// Removes what was published or added to the digest since a savepoint of this context. The
-    /// random bytes since then are drawn again.
+    /// `hash` is that of the content, whose bytes may have the order of a `HashMap`.
+    pub(crate) fn add_pending(
+        &mut self,
+        id: u64,
+        entry: PendingEntry,
+        hash: ContentHash,
+        command: Option<TypeId>,
+    ) {
+        let (PendingDue::Time(Time(due))
+        | PendingDue::Date(due)
+        | PendingDue::Delivery { since: due, .. }) = entry.due;
+        let numbers = [id, due, hash.exact].map(u64::to_le_bytes);
+        self.add_to_digest(&[entry.name.as_bytes(), numbers.as_flattened()]);
+        self.pending.next_id = id + 1;
+        self.pending.list.push(PendingChange::Add { id, entry, command });
+    }
+
+    /// What the call has left in this context so far.
+    #[inline]
+    pub fn savepoint(&self) -> ContextSavepoint {
+        ContextSavepoint {
+            events: self.events.len(),
+            digest: self.digest,
+            writes: self.writes,
+            random: self.random,
+            pending_changes: self.pending.list.len(),
+            next_pending_id: self.pending.next_id,
+        }
+    }
+
+    /// Undoes what was published, scheduled, cancelled, put into an outbox or added to the digest
+    /// since a savepoint of this context. The random bytes since then are drawn again.
     pub fn roll_back(&mut self, to: ContextSavepoint) {
         self.events.truncate(to.events);
         self.digest = to.digest;
         self.writes = to.writes;
         self.random = to.random;
+        self.pending.list.truncate(to.pending_changes);
+        self.pending.next_id = to.next_pending_id;
     }
 
     /// A copy that outlives the call, as the context was at a savepoint.
@@ -258,13 +312,14 @@ impl<'a> Context<'a> {
             date,
             first_number,
             random: at.random,
+            next_pending_id: at.next_pending_id,
             framework: self.framework,
         }
     }
 }
 
 impl SavedContext {
-    /// Calls a function with the saved context, and drops its events.
+    /// Calls a function with the saved context, and drops its events and pending entries.
     pub fn repeat<T>(&self, call: impl FnOnce(&mut Context<'_>) -> T) -> T {
         let SavedContext { slot, index, time, version, session, encoding, date, .. } = *self;
         let mut events = Vec::new();
@@ -278,6 +333,7 @@ impl SavedContext {
             date,
             first_number,
             framework,
+            pending: PendingChanges { next_id: self.next_pending_id, list: Vec::new() },
             ..context
         })
     }

@@ -10,8 +10,9 @@ pub(crate) mod fencing;
 pub(crate) mod history_mark;
 pub(crate) mod keys;
 pub(crate) mod overdue;
+mod pending;
 mod persistence;
-mod queries;
+pub(crate) mod queries;
 mod recent_batches;
 pub(crate) mod results;
 pub(crate) mod snapshot;
@@ -58,11 +59,13 @@ use crate::service::drop_history::DropHistory;
 use crate::service::events::Event;
 use crate::service::key_table::KeyTable;
 use crate::service::limits::{RESULT_MAX, oversized_reply};
+use crate::service::pending::requests::PendingOrder;
+use crate::service::pending::table::PendingTable;
 use crate::service::rejection::Rejection;
 use crate::service::sessions::{Admission, Sessions};
 use crate::service::snapshot_schedule::bytes_of;
 use crate::service::state_machine::{Context, StateMachine};
-use crate::service::values::{decode_new_request, encode_result};
+use crate::service::values::{check_not_internal, decode_new_request, encode_result};
 
 /// The replicated state: a state machine, client sessions, memberships and replicated time.
 ///
@@ -88,6 +91,9 @@ pub struct Replica<S> {
     /// The seed of the last announcement that had one.
     seed: Option<Seed>,
     pub(crate) fencing: FencingNumber,
+    pending: PendingTable,
+    /// Whether the last batch has run as many scheduled messages as a slot may.
+    has_run_most_messages: bool,
     /// The dropped commands in the next slots. The driver learns them ahead of the log.
     planned_drops: BTreeSet<CommandPlace>,
     /// The deadline that was reported last; the outer `None`: none was reported yet.
@@ -108,6 +114,13 @@ pub struct Replica<S> {
 const TIMER_CALLS_MAX: usize = 1024;
 
 const STATE_FAILED: &str = "the storage of the state has failed";
+
+/// What the bytes of a command are.
+enum Request<C> {
+    Command(C),
+    /// The replica applies it instead of the service.
+    Order(Box<PendingOrder>),
+}
 
 /// The result of one operation.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -154,6 +167,8 @@ impl<S: StateMachine> Replica<S> {
             drops: DropHistory::default(),
             seed: None,
             fencing: FencingNumber::default(),
+            pending: PendingTable::default(),
+            has_run_most_messages: false,
             planned_drops: BTreeSet::new(),
             reported_deadline: None,
             overdue: None,
@@ -250,6 +265,7 @@ impl<S: StateMachine> Replica<S> {
     /// [`Rejection::NotACommand`], [`Rejection::Unreadable`] or [`Rejection::TooNew`].
     pub fn check_command(bytes: &[u8], version: u32) -> Result<(), Rejection> {
         let command = decode_new_request::<S, S::Command>(bytes)?;
+        check_not_internal::<S>(&command)?;
         let needs = S::introduced_in(&command);
         if needs > version { Err(Rejection::TooNew { needs, runs: version }) } else { Ok(()) }
     }
@@ -289,7 +305,7 @@ impl<S: StateMachine> Replica<S> {
             Value::Noop => Applied::default(),
             Value::Reconfigure(change) => self.reconfigure(slot, change),
             Value::Commands(batch) => match batch.content() {
-                BatchContent::Tick => self.run_tick(slot, batch),
+                BatchContent::Tick => self.run_tick(slot, batch, watch),
                 BatchContent::Commands(bytes) => self.run_batch(slot, batch, bytes, watch)?,
                 BatchContent::Entry(entry) => self.run_entry(slot, batch, entry)?,
             },
@@ -314,13 +330,19 @@ impl<S: StateMachine> Replica<S> {
     /// query after that slot has the form of the next version.
     fn upgrade_service(&mut self, slot: Slot, from: u32, events: &mut Vec<Event>) {
         for to in (from..self.version_in(slot.next())).map(|version| version + 1) {
-            let mut context = self.context(slot, "", events);
-            context.version = to;
-            context.random = self.random_stream(slot, u32::MAX - to);
-            context.encoding = self.encoding_in(to);
-            self.machine.on_upgrade(&mut context, to);
-            self.add_digest(&context);
+            self.call_upgrade(slot, to, events);
         }
+    }
+
+    fn call_upgrade(&mut self, slot: Slot, to: u32, events: &mut Vec<Event>) {
+        let first_id = self.pending.next_id();
+        let mut context = self.context(slot, "", events);
+        context.version = to;
+        context.random = self.random_stream(slot, u32::MAX - to);
+        context.encoding = self.encoding_in(to);
+        self.machine.on_upgrade(&mut context, to);
+        self.finish_call(&mut context);
+        self.pending.postpone_delays(first_id, self.time());
     }
 
     /// Whether this program supports the version of the service that the cluster runs after a slot.
@@ -336,11 +358,25 @@ impl<S: StateMachine> Replica<S> {
         configurations.at(slot.next()).service_version <= S::VERSION
     }
 
-    /// Advances replicated time, and runs the timers that are due.
-    fn run_tick(&mut self, slot: Slot, batch: &Batch) -> Applied {
+    /// Advances replicated time, and runs the timers and the messages that are due.
+    fn run_tick(
+        &mut self,
+        slot: Slot,
+        batch: &Batch,
+        watch: Option<CommandWatch<'_, S>>,
+    ) -> Applied {
         let mut events = Vec::new();
-        self.advance_time(self.context(slot, "", &mut events), batch);
+        let due = self.begin_batch(slot, batch, &mut events);
+        self.run_messages(slot, due, 0, &mut events, watch);
         Applied { events, ..Applied::default() }
+    }
+
+    /// Advances replicated time, and calls the hooks. Returns the messages that are due.
+    fn begin_batch(&mut self, slot: Slot, batch: &Batch, events: &mut Vec<Event>) -> Vec<u64> {
+        self.advance_clock(batch, None);
+        let due = self.select_messages();
+        self.run_timers(self.context(slot, "", events), batch);
+        due
     }
 
     fn run_batch(
@@ -356,10 +392,10 @@ impl<S: StateMachine> Replica<S> {
             Commands::decode(bytes).ok_or(undecodable)?;
         let mut operations = Vec::with_capacity(entries.len());
         for entry in entries {
-            let operation = Decoded::of(entry.operation, |bytes| self.decode_command(bytes));
+            let operation = Decoded::of(entry.operation, |bytes| self.decode_request(bytes));
             operations.push((entry.identity, operation.ok_or(undecodable)?));
         }
-        self.advance_time(self.context(slot, "", &mut events), batch);
+        let due = self.begin_batch(slot, batch, &mut events);
         let mut outcomes = Vec::with_capacity(operations.len());
         for (index, (identity, operation)) in operations.into_iter().enumerate() {
             let identity = &identities[identity as usize];
@@ -372,12 +408,20 @@ impl<S: StateMachine> Replica<S> {
                 watch(&mut self.machine, Some(context.index));
             }
             outcomes.push(self.run_operation(&mut context, operation, &identities));
+            self.finish_call(&mut context);
             if let Some(watch) = &mut watch {
                 watch(&mut self.machine, None);
             }
-            self.add_digest(&context);
         }
+        self.run_messages(slot, due, outcomes.len() as u32, &mut events, watch);
         Ok(Applied { origin: Some(origin), outcomes, events })
+    }
+
+    fn decode_request(&self, bytes: &[u8]) -> Option<Request<S::Command>> {
+        if PendingOrder::is_in(bytes) && self.framework.has_pending_entries() {
+            return Some(Request::Order(Box::new(PendingOrder::decode(bytes)?)));
+        }
+        self.decode_command(bytes).map(Request::Command)
     }
 
     pub(crate) fn context<'a>(
@@ -393,6 +437,7 @@ impl<S: StateMachine> Replica<S> {
         context.date = self.date();
         context.first_number = self.extension.first_number.max(1);
         context.random = self.random_stream(slot, 0);
+        context.pending.next_id = self.pending.next_id();
         context
     }
 
@@ -425,6 +470,9 @@ impl<S: StateMachine> Replica<S> {
 
     fn run_timers(&mut self, mut context: Context<'_>, batch: &Batch) {
         let now = self.time();
+        if self.pending.has_postponed_delays() {
+            self.pending.start_delays(now);
+        }
         if batch.by != self.leader {
             self.leader = batch.by;
             self.machine.on_leader_change(&mut context);
@@ -443,10 +491,14 @@ impl<S: StateMachine> Replica<S> {
                 break;
             }
         }
-        self.add_digest(&context);
+        self.finish_call(&mut context);
     }
 
-    fn add_digest(&mut self, context: &Context<'_>) {
+    /// Takes over what a call has left in its context.
+    fn finish_call(&mut self, context: &mut Context<'_>) {
+        if !context.pending.list.is_empty() {
+            self.store_pending(context);
+        }
         if context.digest != 0 {
             let place = place(context);
             self.replies = self.replies.plus(ContentHash::of(context.digest).then(place));
@@ -469,7 +521,7 @@ impl<S: StateMachine> Replica<S> {
     fn run_operation(
         &mut self,
         context: &mut Context<'_>,
-        operation: Decoded<'_, S::Command>,
+        operation: Decoded<'_, Request<S::Command>>,
         identities: &[String],
     ) -> Outcome {
         let done = match operation {
@@ -502,7 +554,7 @@ impl<S: StateMachine> Replica<S> {
         context: &mut Context<'_>,
         sequence: u64,
         bytes: &[u8],
-        command: S::Command,
+        request: Request<S::Command>,
     ) -> Result<Bytes, Rejection> {
         let session = context.session;
         match self.sessions.admit(context.time, session, context.identity, sequence, bytes)? {
@@ -510,10 +562,24 @@ impl<S: StateMachine> Replica<S> {
             Admission::Run { key } => {
                 let reply = self
                     .reply_if_dropped(context, bytes)
-                    .unwrap_or_else(|| self.execute(context, Encoding::of(bytes), command));
+                    .unwrap_or_else(|| self.run_request(context, bytes, request));
                 self.sessions.keep(key, sequence, bytes, &reply);
                 Ok(reply.into())
             }
+        }
+    }
+
+    /// Returns the encoded reply.
+    #[inline]
+    fn run_request(
+        &mut self,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+        request: Request<S::Command>,
+    ) -> Vec<u8> {
+        match request {
+            Request::Command(command) => self.execute(context, Encoding::of(bytes), command),
+            Request::Order(order) => self.run_order(context, *order),
         }
     }
 

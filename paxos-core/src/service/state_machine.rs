@@ -65,6 +65,7 @@ use crate::service::default_methods;
 /// 4. If [`next_deadline`](Self::next_deadline) has passed, the node calls
 ///    [`on_timer`](Self::on_timer).
 /// 5. The commands run.
+/// 6. Up to 1,024 [scheduled messages](Context::send_after) run, which were due after step 1.
 ///
 /// # Changing a service
 ///

@@ -10,6 +10,7 @@ use crate::encoding::json::to_json;
 use crate::encoding::self_describing::UnknownArguments;
 use crate::encoding::survey::{ContentHash, Survey};
 use crate::encoding::{DEPTH_MAX, Encoding, EncodingError, compact, marks, self_describing};
+use crate::service::actor_table::{ActorMethod, ActorTable};
 use crate::service::rejection::Rejection;
 use crate::service::state_machine::StateMachine;
 
@@ -82,6 +83,21 @@ fn decode_with<S: StateMachine, T: Serialize + DeserializeOwned>(
 pub fn check_query_version<S: StateMachine>(query: &S::Query, runs: u32) -> Result<(), Rejection> {
     let needs = S::ACTOR.map_or(0, |actor| (actor.query_since)(query));
     if needs > runs.max(1) { Err(Rejection::TooNew { needs, runs }) } else { Ok(()) }
+}
+
+/// Refuses a command of an actor that only the actor itself may schedule.
+///
+/// # Errors
+/// [`Rejection::Unreadable`].
+#[inline]
+pub fn check_not_internal<S: StateMachine>(command: &S::Command) -> Result<(), Rejection> {
+    let Some(actor) = (const { ActorTable::if_any_internal(S::ACTOR) }) else { return Ok(()) };
+    match actor.method_of_command(command) {
+        Some(ActorMethod { name, is_internal: true, .. }) => Err(Rejection::Unreadable(format!(
+            "`{name}` is internal: only the service itself can schedule it"
+        ))),
+        _ => Ok(()),
+    }
 }
 
 /// What an idempotency key remembers of a message of an actor. It stays the same if a later program

@@ -150,6 +150,8 @@ pub struct Upkeep {
     report_at: Time,
     /// Whether [`Input::AnnouncesDates`] was sent to the roles.
     announces_dates: bool,
+    /// The last [`Input::AwaitsSwitch`] that was sent to the roles.
+    awaits_switch: bool,
     /// When a refused announcement is repeated.
     retry_at: Option<Time>,
     /// Until when this leadership waits for the dates of a quorum of phase 1.
@@ -199,6 +201,7 @@ impl Upkeep {
             first_batch_at: None,
             report_at: Time(0),
             announces_dates: false,
+            awaits_switch: false,
             retry_at: None,
             dates_until: Time(0),
             for_gateway: Vec::new(),
@@ -456,6 +459,10 @@ impl Upkeep {
             out.extend(due.map(|message| with_ticket(message, Duty::Framework)));
         }
         let required = self.upgrader.required();
+        let awaits_switch = required < self.options.offered;
+        if std::mem::replace(&mut self.awaits_switch, awaits_switch) != awaits_switch {
+            out.push(UpkeepEffect::Roles(Input::AwaitsSwitch(awaits_switch)));
+        }
         if std::mem::replace(&mut self.status.required, required) < required {
             self.status.holds_upgrade = self.upgrader.holds();
             out.push(UpkeepEffect::RaiseFormat(required));

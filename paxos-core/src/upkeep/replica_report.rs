@@ -8,6 +8,7 @@ use crate::base::version::FrameworkVersion;
 use crate::cluster::lease_setting::LeaseSetting;
 use crate::protocol::digests::LogDigest;
 use crate::protocol::value::Value;
+use crate::service::pending::table::PendingSummary;
 use crate::service::replica::fencing::FencingNumber;
 use crate::service::replica::{AcceptedEncodings, Replica};
 use crate::service::state_machine::StateMachine;
@@ -26,6 +27,8 @@ pub struct ReplicaSummary {
     pub encodings: AcceptedEncodings,
     /// See [`Replica::date`].
     pub date: Option<Duration>,
+    /// See [`Replica::pending_summary`].
+    pub pending: PendingSummary,
     /// The highest stamp of a batch.
     pub(super) stamp: Time,
     pub(super) fencing: FencingNumber,
@@ -40,6 +43,7 @@ impl ReplicaSummary {
             lease: replica.lease(),
             encodings: replica.accepted_encodings(),
             date: replica.date(),
+            pending: replica.pending_summary(),
             stamp: replica.highest_stamp(),
             fencing: replica.fencing,
         }

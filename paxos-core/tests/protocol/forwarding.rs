@@ -19,6 +19,7 @@ const TABLE: ActorTable = ActorTable {
     methods: &[],
     removed: &[],
     topics: &[],
+    outboxes: &[],
     gauges: &[],
     error_in: |_| None,
     query_since: |_| 1,

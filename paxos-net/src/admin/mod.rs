@@ -7,6 +7,7 @@ pub(crate) mod backup;
 mod changes;
 pub(crate) mod drops;
 pub(crate) mod founding;
+pub(crate) mod pending;
 pub(crate) mod rejoin;
 pub(crate) mod replicas;
 pub(crate) mod settings;

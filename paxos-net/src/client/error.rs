@@ -285,6 +285,7 @@ impl From<Refused> for ClientError {
             | Refused::TooManyTopics
             | Refused::Unsupported
             | Refused::NoSpace
+            | Refused::PendingFull
             | Refused::NoState { .. }
             | Refused::NotLeader { .. }
             | Refused::NotAllowed { .. }

@@ -649,7 +649,7 @@ fn error_of_keyed_call(error: ClientError) -> ClientError {
         ClientError::Busy
         | ClientError::Unavailable(_)
         | ClientError::Unreachable { .. }
-        | ClientError::Refused(Refused::NoSpace) => {
+        | ClientError::Refused(Refused::NoSpace | Refused::PendingFull) => {
             ClientError::KeyedOutcomeUnknown(error.to_string())
         }
         error => error,

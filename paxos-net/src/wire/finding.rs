@@ -159,6 +159,8 @@ pub enum Symptom {
     BackupOutdated,
     /// The state of the replica provably differs from others, so it has stopped serving.
     ReplicaDiffers,
+    /// Scheduled messages or effects are dead, suspended, paused, late or too many.
+    PendingStuck,
 
     // Only `doctor` finds the following symptoms. No node sends them.
     /// The list of peers leads to more than one cluster.
@@ -266,9 +268,8 @@ impl Symptom {
         use Symptom::*;
         match self {
             DiskSlow | SnapshotDamaged | Certificate | WrongDate | BackupGone | BackupLags
-            | BackupFails | BackupClock | CommandDropped | DifferencesAllowed | BackupOutdated => {
-                Severity::Warning
-            }
+            | BackupFails | BackupClock | CommandDropped | DifferencesAllowed | BackupOutdated
+            | PendingStuck => Severity::Warning,
             SeveralClusters | Moved | AddressOutdated | CertificateUnusable | OtherService
             | OldProgram | WrongClock | DataLost | FilesUnusable | FrequentElections
             | TightTimers | ShortLease | PacketLoss | FarLeader | SettingsDiffer => {

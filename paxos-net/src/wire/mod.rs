@@ -12,6 +12,7 @@ pub(crate) mod founding;
 pub mod frame;
 mod large_frames;
 pub(crate) mod peer_list;
+pub(crate) mod pending;
 pub mod protocol;
 pub(crate) mod receipts;
 pub use peer_list::PeerList;

@@ -20,6 +20,8 @@ mod pages {
     mod databases {}
     #[doc = include_str!("../../../docs/build/embedding.md")]
     mod embedding {}
+    #[doc = include_str!("../../../docs/build/later.md")]
+    mod later {}
     #[doc = include_str!("../../../docs/build/programs.md")]
     mod programs {}
     #[doc = include_str!("../../../docs/build/routes.md")]

@@ -1,14 +1,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use paxos_app::{Context, Time, Topic, actor, data};
+use paxos_app::{Context, Outbox, Topic, actor, data};
 
 #[data]
 #[derive(Default)]
 pub struct Bank {
     pub balances: BTreeMap<String, u64>,
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub scheduled: Vec<(Time, String, String, u32)>,
 }
 
 #[data]
@@ -20,11 +18,21 @@ pub enum PayError {
     },
 }
 
+#[data]
+pub struct Receipt {
+    pub to: String,
+    pub amount: u32,
+}
+
 #[actor(name = "bank", version = 2)]
 impl Bank {
     /// The amounts that each account receives.
     #[topic]
     pub const RECEIVED: Topic<u32> = Topic::new("received/");
+
+    /// The receipts that are still to be sent.
+    #[outbox]
+    pub const RECEIPTS: Outbox<Receipt> = Outbox::new("receipts");
 
     /// Moves money to another account.
     #[command(http = "POST /accounts/{from}/payments")]
@@ -43,29 +51,24 @@ impl Bank {
         self.balances.insert(from, rest);
         let sum = self.balance(to.clone()) + u64::from(amount);
         Self::RECEIVED.publish(context, &to, &amount);
+        if context.version >= 2 {
+            Self::RECEIPTS.put(context, &Receipt { to: to.clone(), amount });
+        }
         self.balances.insert(to, sum);
         Ok(())
     }
 
     /// Pays after some seconds, if the payer then has enough.
     #[command(since = 2)]
-    fn pay_later(&mut self, now: &Time, seconds: u32, from: String, to: String, amount: u32) {
-        let due = now.after(Duration::from_secs(seconds.into()));
-        self.scheduled.push((due, from, to, amount));
-        self.scheduled.sort_by_key(|(due, ..)| *due);
-    }
-
-    #[hook]
-    fn next_deadline(&self) -> Option<Time> {
-        self.scheduled.first().map(|(due, ..)| *due)
-    }
-
-    #[hook]
-    fn on_timer(&mut self, context: &mut Context) {
-        while self.scheduled.first().is_some_and(|(due, ..)| *due <= context.time) {
-            let (_, from, to, amount) = self.scheduled.remove(0);
-            self.pay(context, from, to, amount).ok();
-        }
+    fn pay_later(
+        &mut self,
+        context: &mut Context,
+        seconds: u32,
+        from: String,
+        to: String,
+        amount: u32,
+    ) {
+        context.send_after(Duration::from_secs(seconds.into()), calls::Pay { from, to, amount });
     }
 
     /// Returns the balance. Ada begins with all the money.

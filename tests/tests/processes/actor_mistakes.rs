@@ -21,6 +21,8 @@ const MISTAKES: &[(&str, &str, &str)] = &[
     ("version = 2", "#[command] fn put(#[since(2)] memo: @String) {}", "write `Option<String>`"),
     ("encoding = Compact", "#[command] fn put(#[since(@1)] memo: Option<u8>) {}", "add a method"),
     ("", "#[command(unit_variant)] fn put(@key: u8) {}", "add a method instead"),
+    ("", r#"#[command(internal, http = @"POST /a")] fn put() {}"#, "remove this path"),
+    ("", r#"const @A: paxos_app::Outbox<u8> = paxos_app::Outbox::new("");"#, "with `#[outbox]`"),
     ("", "#[command(@alow = true)] fn put() {}", "expected `allow`"),
     ("", "#[command(allow = true, @allow = false)] fn put() {}", "occurs twice"),
     ("", "#[command(allow = true)] fn put() {} #[query] fn @get() {}", "add `allow = ...`"),

@@ -21,6 +21,7 @@ use crate::subcommands::log::LogCommand;
 use crate::subcommands::man_pages::ManPagesCommand;
 use crate::subcommands::members::MembersCommand;
 use crate::subcommands::migrate::MigrateCommand;
+use crate::subcommands::pending::PendingCommand;
 use crate::subcommands::replicas::{KEEP_EXAMPLES, ReplicasCommand};
 use crate::subcommands::serve::ServeCommand;
 use crate::subcommands::snapshot::SnapshotCommand;
@@ -137,6 +138,12 @@ const QUERY_EXAMPLES: &str = r#"Examples:
   {app} query '{"Get":{"name":"ada"}}' --cluster dev/cluster.toml
   {app} query '"Count"' --read stale
   {app} query -o json"#;
+
+const PENDING_EXAMPLES: &str = "\
+Examples:
+  {app} pending list --identity admin
+  {app} pending retry --dead --identity admin
+  {app} pending resume outboxes --cluster my-cluster/cluster.toml --identity my-cluster/admin";
 
 const DROPS_EXAMPLES: &str = "\
 Examples:
@@ -274,6 +281,9 @@ pub(crate) enum BuiltIn {
     /// Show the commands at which the replicas have failed; requires an administrator's certificate
     #[command(after_help = DROPS_EXAMPLES)]
     Drops(DropsCommand),
+    /// Show or change scheduled messages and effects; requires an administrator's certificate
+    #[command(after_help = PENDING_EXAMPLES)]
+    Pending(PendingCommand),
     /// Resolve a difference between the replicas; requires an administrator's certificate
     #[command(after_help = KEEP_EXAMPLES)]
     Replicas(ReplicasCommand),

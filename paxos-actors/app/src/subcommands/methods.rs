@@ -93,7 +93,7 @@ pub(crate) fn with_methods(
     actor: &ActorTable,
     kind: MethodKind,
 ) -> Command {
-    let methods = actor.methods_of(kind).map(|method| subcommand_of(app, method));
+    let methods = public_methods(actor, kind).map(|method| subcommand_of(app, method));
     parent
         // So an option may stand before or after the name of the method.
         .mut_args(|arg| if arg.is_positional() { arg.hide(true) } else { arg.global(true) })
@@ -111,7 +111,7 @@ pub(crate) fn with_methods(
 
 /// Shows the first method in each form.
 fn examples(app: &str, actor: &ActorTable, kind: MethodKind) -> String {
-    let Some(method) = actor.methods_of(kind).next() else { return String::new() };
+    let Some(method) = public_methods(actor, kind).next() else { return String::new() };
     let call = format!("{app} {} {}", kind.name(), method.name);
     let required = method.arguments.iter().filter(|argument| !argument.is_optional);
     let words: String = required
@@ -125,17 +125,24 @@ fn examples(app: &str, actor: &ActorTable, kind: MethodKind) -> String {
 
 /// The error for a word that is neither a method of this kind nor JSON.
 pub(super) fn unknown_method(actor: &ActorTable, kind: MethodKind, word: &str) -> Fault {
-    if let Some(method) = actor.methods.iter().find(|method| method.name == word) {
+    if let Some(method) = actor.public_methods().find(|method| method.name == word) {
         let own = method.kind.name();
         return Fault::usage(format!("`{word}` is a {own}: write `{own} {word}`"));
     }
-    let names: Vec<_> = actor.methods_of(kind).map(|method| method.name).collect();
+    let names: Vec<_> = public_methods(actor, kind).map(|method| method.name).collect();
     let known = if names.is_empty() { "none".to_owned() } else { names.join(", ") };
     Fault::usage(format!(
         "there is no {} `{}`: the service has {known}",
         kind.name(),
         printable(word)
     ))
+}
+
+fn public_methods(
+    actor: &ActorTable,
+    kind: MethodKind,
+) -> impl Iterator<Item = &'static ActorMethod> + use<> {
+    actor.public_methods().filter(move |method| method.kind == kind)
 }
 
 fn subcommand_of(app: &str, method: &ActorMethod) -> Command {

@@ -21,6 +21,7 @@ pub mod members;
 pub(crate) mod methods;
 pub mod migrate;
 pub(crate) mod node_setup;
+pub(crate) mod pending;
 mod quorums;
 pub(crate) mod replicas;
 pub mod serve;

@@ -117,6 +117,16 @@ impl StatusResult<'_> {
             lines
                 .push(format!("dropped commands: {count}, most recently {last}; see `drops list`"));
         }
+        let replicas =
+            self.status.nodes.iter().filter_map(|node| Some((node.applied, node.facts.pending?)));
+        if let Some((_, pending)) = replicas.max_by_key(|(applied, _)| *applied)
+            && pending.messages + pending.effects > 0
+        {
+            lines.push(format!(
+                "scheduled messages: {}, undelivered effects: {}; see `pending list`",
+                pending.messages, pending.effects
+            ));
+        }
         if leader.is_some() {
             let noun = if *survives == 1 { "failure" } else { "failures" };
             lines.push(format!("the cluster survives {survives} further {noun}"));

@@ -23,6 +23,7 @@ use actix::{
     Actor, ActorContext, ActorFutureExt, AsyncContext, Context, Handler, ResponseActFuture,
     WrapFuture,
 };
+use paxos_core::internal::PENDING_BYTES_MAX;
 use paxos_core::internal::{ElectionPhase, is_forming};
 use paxos_core::{Ballot, Effect, LeaderChange, Membership, NodeId, RoleKind, Slot, Status, Time};
 use paxos_net::internal::{
@@ -151,6 +152,10 @@ impl GatewayActor {
         self.condition.is_encoding = now < backpressure.encoding_until();
         self.condition.has_forked |= forks.has_stopped();
         self.condition.differs = upkeep.comparison.has_stopped;
+        if let Some(replica) = &upkeep.replica {
+            self.condition.has_pending_entries = replica.framework.has_pending_entries();
+            self.condition.is_pending_full = replica.pending.bytes >= PENDING_BYTES_MAX;
+        }
         self.request_table.set_condition(now, &self.condition);
     }
 
@@ -203,7 +208,8 @@ impl GatewayActor {
                 }
                 GatewayAction::Relay(to, relay) => self.relay(to, relay),
                 GatewayAction::Serve(caller, id, call) => self.serve(caller, id, call, context),
-                GatewayAction::Reply(Source::Client(caller), response) => {
+                GatewayAction::Reply(Source::Client(caller), mut response) => {
+                    response.restrict_to_version(caller.framework);
                     match clients.last_mut() {
                         Some((last, batch)) if Arc::ptr_eq(last, &caller) => batch.push(response),
                         _ => {

@@ -180,6 +180,7 @@ impl Pending {
             Response::Refused(
                 Refused::Busy
                     | Refused::NoSpace
+                    | Refused::PendingFull
                     | Refused::NotLeader { .. }
                     | Refused::Unavailable(_)
                     | Refused::UnsafeChange { .. }

@@ -18,7 +18,8 @@ pub(crate) trait NodeStore: StateStore + Send {
 /// What the gateway must know about the store of its node.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct StoreRules {
-    /// Whether an encoded command is refused while the store is short of space.
+    /// Whether an encoded command is refused while the store or the table of pending entries has no
+    /// room.
     pub(crate) adds_data: fn(&[u8]) -> bool,
     /// Whether the answers to queries can overtake each other.
     pub(crate) has_query_pool: bool,

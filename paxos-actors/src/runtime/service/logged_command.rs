@@ -2,9 +2,12 @@
 
 use std::fmt;
 
-use paxos_core::internal::{Commands, command_variants, decode_request, marks};
+use paxos_core::internal::{
+    Commands, PendingEntry, PendingOrder, Replica, command_variants, decode_request, marks,
+};
 use paxos_core::{StateMachine, Value};
 use serde::Serialize;
+use serde_json::json;
 
 /// A command in the log. It prints as one line, shortened to 1,000 characters.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -21,13 +24,16 @@ pub struct LoggedCommand {
     pub error: Option<String>,
 }
 
+/// The commands of a slot, and the scheduled messages that follow them.
+pub(super) struct SlotCalls {
+    value: Value,
+    messages: Vec<(u32, PendingEntry)>,
+}
+
 impl LoggedCommand {
     /// The commands of the service `S` in a value.
     pub fn all_in<S: StateMachine>(value: &Value) -> Vec<Self> {
-        Self::all_with(value, |bytes| {
-            let command = decode_request::<S, S::Command>(bytes).map_err(|why| why.to_string())?;
-            serde_json::to_value(command).map_err(|error| format!("it has no JSON form: {error}"))
-        })
+        Self::all_with(value, json_of::<S>)
     }
 
     pub(super) fn at<S: StateMachine>(value: &Value, index: u32) -> Option<Self> {
@@ -48,6 +54,11 @@ impl LoggedCommand {
         marks::printable(format_args!("command {index} of {client}{variant}"))
     }
 
+    fn new(index: u32, client: String, decoded: Result<serde_json::Value, String>) -> Self {
+        let error = decoded.as_ref().err().cloned();
+        LoggedCommand { index, client, command: decoded.ok(), error }
+    }
+
     fn all_with(
         value: &Value,
         decode: fn(&[u8]) -> Result<serde_json::Value, String>,
@@ -57,12 +68,41 @@ impl LoggedCommand {
         };
         let commands = (0..).zip(entries).filter_map(|(index, entry)| {
             let decoded = decode(entry.operation.command()?);
-            let client = identities[entry.identity as usize].clone();
-            let error = decoded.as_ref().err().cloned();
-            Some(LoggedCommand { index, client, command: decoded.ok(), error })
+            Some(Self::new(index, identities[entry.identity as usize].clone(), decoded))
         });
         commands.collect()
     }
+}
+
+impl SlotCalls {
+    /// Only a replica that is about to apply the slot knows its messages.
+    pub(super) fn before<S: StateMachine>(replica: &Replica<S>, value: &Value) -> Self {
+        let messages = replica.messages_in(value).into_iter();
+        let messages = messages.map(|(index, message)| (index, message.clone())).collect();
+        SlotCalls { value: value.clone(), messages }
+    }
+
+    pub(super) fn at<S: StateMachine>(&self, index: u32) -> Option<LoggedCommand> {
+        let Some((_, message)) = self.messages.iter().find(|(own, _)| *own == index) else {
+            return LoggedCommand::at::<S>(&self.value, index);
+        };
+        Some(LoggedCommand::new(
+            index,
+            message.identity.to_string(),
+            json_of::<S>(&message.content),
+        ))
+    }
+}
+
+fn json_of<S: StateMachine>(command: &[u8]) -> Result<serde_json::Value, String> {
+    let json = match PendingOrder::decode(command) {
+        Some(order) => serde_json::to_value(order).map(|order| json!({ "Pending": order })),
+        None => {
+            let command = decode_request::<S, S::Command>(command).map_err(|why| why.to_string());
+            serde_json::to_value(command?)
+        }
+    };
+    json.map_err(|error| format!("it has no JSON form: {error}"))
 }
 
 /// The operations of clients in a value.

@@ -26,6 +26,7 @@ use paxos_core::{
 };
 
 pub use self::logged_command::LoggedCommand;
+use self::logged_command::SlotCalls;
 use self::timed::Timed;
 pub use self::watch::SlotWatch;
 use crate::config::start_error::StartError;
@@ -51,6 +52,8 @@ pub(crate) struct AnyService {
     pub(crate) program_hash: fn() -> u64,
     pub(crate) command_variants: fn() -> Option<CommandVariants>,
     pub(crate) check_command: fn(&[u8], u32) -> Result<(), Rejection>,
+    /// Whether a command of a service in memory may add data. A database decides that itself.
+    pub(crate) adds_data: fn(&[u8]) -> bool,
     pub(crate) from_snapshot: fn(Option<&[u8]>, Configurations) -> Restoration,
     pub(crate) restore_verified: fn(&[u8]) -> Restoration,
     /// `None` if the snapshot needs one of the two functions above.
@@ -73,6 +76,11 @@ impl AnyService {
             check_command: |command, version| {
                 panics::catch(|| Replica::<Timed<S>>::check_command(command, version))
                     .map_err(|panic| Rejection::Unreadable(panic.for_caller(None)))?
+            },
+            adds_data: |command| {
+                let command = decode_request::<Timed<S>, S::Command>(command).ok();
+                let method = || S::ACTOR?.method_of_command(&command?);
+                method().is_none_or(|method| method.adds_data)
             },
             from_snapshot: |snapshot, genesis| {
                 Ok(Box::new(Replica::<Timed<S>>::from_snapshot(snapshot, genesis)?))
@@ -330,7 +338,7 @@ impl<S: StateMachine> AnyReplica for Replica<S> {
     }
 
     fn command_in(&self, value: &Value, index: u32) -> Option<LoggedCommand> {
-        LoggedCommand::at::<S>(value, index)
+        SlotCalls::before(self, value).at::<S>(index)
     }
 
     fn apply(

@@ -279,9 +279,10 @@ fn report(slot: Slot, value: &Value, decode: Decoder, panic: &PanicMessage) -> S
 }
 
 fn place(Slot(slot): Slot, call: Option<ServiceCall>, value: &Value, decode: Decoder) -> String {
-    let call = call.and_then(|call| match call {
-        ServiceCall::Command(index) => decode(value, index),
-        ServiceCall::Hook(name) => Some(format!("`{name}`")),
+    let call = call.map(|call| match call {
+        // The log has every other command.
+        ServiceCall::Command(index) => decode(value, index).unwrap_or("a scheduled message".into()),
+        ServiceCall::Hook(name) => format!("`{name}`"),
     });
     let call = call.map(|call| format!(", in {call}")).unwrap_or_default();
     format!("in slot {slot}{call}")

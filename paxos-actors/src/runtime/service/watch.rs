@@ -5,7 +5,8 @@ use std::rc::Rc;
 use paxos_core::internal::{Applied, Replica, Undecodable, marks};
 use paxos_core::{Slot, StateMachine, Value};
 
-use super::logged_command::LoggedCommand;
+use super::current_call::ServiceCall;
+use super::logged_command::{LoggedCommand, SlotCalls};
 use super::panics::{self, HookReport};
 use crate::database::{Database, is_of_disk};
 
@@ -28,11 +29,12 @@ impl SlotWatch<'_> {
         slot: Slot,
         value: &Value,
     ) -> Result<Applied, Undecodable> {
+        let calls = Rc::new(SlotCalls::before(replica, value));
         let reporter = |index: u32| -> panics::CauseReport {
-            let value = value.clone();
+            let calls = calls.clone();
             let on_failure = self.on_failure.clone();
             Box::new(move |cause| {
-                if let Some(command) = LoggedCommand::at::<S>(&value, index) {
+                if let Some(command) = calls.at::<S>(index) {
                     on_failure(command, cause);
                 }
             })
@@ -47,6 +49,10 @@ impl SlotWatch<'_> {
             let database =
                 machine.external_state().and_then(|state| state.downcast_ref::<Database>());
             let Some(error) = database.and_then(Database::error) else {
+                // A scheduled message is decoded before its first call, and no hook is at fault.
+                if let Some(index) = index {
+                    panics::begin(ServiceCall::Command(index));
+                }
                 panics::replace_report(index.map(reporter));
                 return (self.on_command)(index);
             };

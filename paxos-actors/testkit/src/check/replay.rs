@@ -1,7 +1,7 @@
 //! Runs a script on a new replica, and compares what replicas show.
 
-use paxos_core::internal::{ContentHash, Outcome, Replica};
-use paxos_core::{Event, StateMachine};
+use paxos_core::internal::{ContentHash, Outcome, PendingEntry, PendingSelection, Replica};
+use paxos_core::{Encoding, Event, StateMachine};
 use serde::Serialize;
 use serde_json::{Value, json};
 
@@ -15,7 +15,7 @@ use crate::hooks::check_hooks;
 use crate::invariant::{Condition, check_invariants};
 use crate::json::{json_of, json_of_state};
 use crate::panics;
-use crate::values::{self, check_events};
+use crate::values::{self, check_events, pending_entries};
 
 /// How a script runs.
 #[derive(Clone, Copy, Default)]
@@ -170,12 +170,30 @@ fn perform<S: StateMachine>(
     let snapshot = mode.in_detail.then(|| state.snapshot(S::VERSION));
     parts.push(Part { name: STATE, hash: values::hash(state)?, snapshot, json });
     parts.push(part("next deadline", &state.next_deadline(), mode)?);
+    if matches!(action, Action::Apply(_)) && replica.pending_summary().bytes > 0 {
+        parts.push(pending(replica, mode)?);
+    }
     Ok(parts)
 }
 
 fn part(name: &'static str, value: &impl Serialize, mode: Mode) -> Result<Part, Finding> {
     let json = if mode.in_detail { json_of(value) } else { Value::Null };
     Ok(Part { name, hash: values::hash(value)?, snapshot: None, json })
+}
+
+/// The bytes of an entry may have the order of a `HashMap`. The result of its slot has not.
+fn pending<S: StateMachine>(replica: &Replica<S>, mode: Mode) -> Result<Part, Finding> {
+    let shown = |(_, entry): (u64, PendingEntry)| {
+        let content = Encoding::decode_known::<Value>(&entry.content);
+        json!({ entry.name: content.unwrap_or_else(|_| format!("{:x}", entry.content).into()) })
+    };
+    let entries = mode.in_detail.then(|| pending_entries(replica, &PendingSelection::default(), 0));
+    Ok(Part {
+        name: "list of scheduled messages and effects",
+        hash: values::hash(&replica.slot_result())?,
+        snapshot: None,
+        json: entries.into_iter().flatten().map(shown).collect(),
+    })
 }
 
 /// The topics and contents of events, in their order.

@@ -11,6 +11,7 @@ use paxos_core::internal::printable;
 use paxos_core::{Ballot, NodeId, Slot, Time, Value};
 use paxos_machines::{Monitor, Trace};
 
+use super::deliveries::Deliveries;
 use crate::finding::{Finding, FindingKind};
 
 /// A report shows this many faults and changes of leader.
@@ -62,17 +63,19 @@ pub(super) struct History {
     unchecked: Slot,
     /// The node and the time of each action outside of the cluster.
     done: BTreeMap<String, (u64, Duration)>,
+    pub(super) deliveries: Deliveries,
     pub(super) finding: Option<Finding>,
 }
 
 impl History {
-    pub(super) fn new(trace: Trace) -> Self {
+    pub(super) fn new(trace: Trace, deliveries: Deliveries) -> Self {
         History {
             trace,
             leader: None,
             applied: BTreeMap::new(),
             unchecked: Slot::FIRST,
             done: BTreeMap::new(),
+            deliveries,
             finding: None,
         }
     }

@@ -1,5 +1,6 @@
 //! Runs complete nodes of a service in virtual time, under faults.
 
+mod deliveries;
 mod history;
 mod run;
 
@@ -7,10 +8,12 @@ use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::rc::Rc;
 
-use paxos_actors::{Client, ClientOf, NodeHandle, NodeOf};
-use paxos_core::{Random, StateMachine};
+use paxos_actors::{Client, ClientOf, DeliveryResult, NodeHandle, NodeOf};
+use paxos_core::{Outbox, Random, StateMachine};
 use paxos_machines::{CLIENTS_MAX, NODES_MAX};
+use serde::de::DeserializeOwned;
 
+use self::deliveries::InjectedFailure;
 pub use self::history::OutsideWorld;
 use crate::finding::{Finding, expect};
 use crate::invariant::Condition;
@@ -28,7 +31,7 @@ type NodeTask = Rc<dyn Fn(NodeHandle, OutsideWorld) -> Task<'static>>;
 /// Each seed injects faults for at least 10 s of virtual time, and then ends them. A run fails if
 /// anything panics, a node stops or raises an alarm, an invariant breaks, an action of
 /// [`OutsideWorld::once`] repeats, no command of the clients runs, or the cluster does not recover
-/// within 5 minutes.
+/// and [deliver](ClusterCheck::deliver) its effects within 5 minutes.
 pub fn cluster<S: StateMachine>() -> ClusterCheck<S> {
     ClusterCheck {
         workload: Workload {
@@ -37,6 +40,7 @@ pub fn cluster<S: StateMachine>() -> ClusterCheck<S> {
             clients: Vec::new(),
             identities: BTreeMap::new(),
             node_tasks: Vec::new(),
+            outboxes: Vec::new(),
         },
         invariants: Vec::new(),
         goals: Vec::new(),
@@ -61,6 +65,8 @@ struct Workload {
     /// The identities that the test has chosen, by the number of the client.
     identities: BTreeMap<u64, String>,
     node_tasks: Vec<NodeTask>,
+    /// The outboxes that have a handler.
+    outboxes: Vec<&'static str>,
 }
 
 /// A kind of fault. Half of the faults of single nodes hit the leader. Each lasts up to 2 s.
@@ -147,6 +153,31 @@ impl<S: StateMachine> ClusterCheck<S> {
     pub fn task(self, task: impl AsyncFn(NodeOf<S>, OutsideWorld) + 'static) -> Self {
         self.on_node(async move |node, world| {
             task(node.typed().expect("the cluster runs this service"), world).await;
+        })
+    }
+
+    /// Delivers an outbox on each node, as [`NodeOf::deliver`] does in production.
+    ///
+    /// While faults occur, some attempts fail before `handler`, and some after it has succeeded. So
+    /// it gets repeats, and should pass each effect to a stand-in for the receiver that ignores
+    /// them. The run fails unless every effect is delivered or dead after the faults.
+    pub fn deliver<E: DeserializeOwned + 'static>(
+        mut self,
+        outbox: Outbox<E>,
+        handler: impl AsyncFn(E, u64) -> DeliveryResult + 'static,
+    ) -> Self {
+        self.workload.outboxes.push(outbox.name());
+        self.task(async move |node, world| {
+            let attempt = async |effect, id| {
+                let injected = world.history.lock().deliveries.draw_failure();
+                if injected != Some(InjectedFailure::BeforeHandler) {
+                    let result = handler(effect, id).await;
+                    world.history.lock().deliveries.on_result(id, &result);
+                    result?;
+                }
+                injected.map_or(Ok(()), |_| Err("the test kit has injected this failure".into()))
+            };
+            node.deliver(outbox, &attempt).await;
         })
     }
 

@@ -19,6 +19,7 @@ use paxos_machines::{
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
+use super::deliveries::Deliveries;
 use super::history::{History, OutsideWorld, seconds};
 use super::{ClientStep, ClusterCheck, ClusterFault, Task, Workload};
 use crate::finding::{Finding, FindingKind};
@@ -69,8 +70,8 @@ trait StateCheck {
     /// Applies the values that nodes have applied, and checks the invariants.
     fn catch_up(&mut self, history: &Mutex<History>) -> Result<(), Finding>;
 
-    /// Why the state has not reached its goals, if it has not.
-    fn missed_goal(&mut self) -> Option<String>;
+    /// Why the state has not reached its goals, or which effect still waits.
+    fn missed_goal(&mut self, history: &Mutex<History>) -> Result<Option<String>, Finding>;
 
     /// Whether any command has run.
     fn has_commands(&self) -> bool;
@@ -97,6 +98,7 @@ impl<S: StateMachine> StateCheck for Reference<'_, S> {
                     Outcome::Replied(reply) => !marks::is_denial(reply),
                     _ => false,
                 });
+                history.lock().deliveries.on_slot(&self.replica);
                 check_hooks(&mut self.replica)?;
                 check_invariants(self.invariants, &mut self.replica)
             });
@@ -110,11 +112,17 @@ impl<S: StateMachine> StateCheck for Reference<'_, S> {
         self.finding.clone().map_or(Ok(()), Err)
     }
 
-    fn missed_goal(&mut self) -> Option<String> {
+    fn missed_goal(&mut self, history: &Mutex<History>) -> Result<Option<String>, Finding> {
+        // An effect that waits may be the reason for a missed goal.
+        if let Some(undelivered) = history.lock().deliveries.undelivered(&self.replica)? {
+            return Ok(Some(undelivered));
+        }
         let state = self.replica.machine();
-        let goal = self.goals.iter().find(|goal| !goal.holds(state))?;
+        let Some(goal) = self.goals.iter().find(|goal| !goal.holds(state)) else {
+            return Ok(None);
+        };
         let state = shown(&json_of_state(&mut self.replica));
-        Some(format!("the condition at {} is false.\n  state: {state}", goal.place))
+        Ok(Some(format!("the condition at {} is false.\n  state: {state}", goal.place)))
     }
 
     fn has_commands(&self) -> bool {
@@ -132,7 +140,8 @@ fn run_cluster<'a>(
     Box::pin(async move {
         let trace = Trace::new(Printed::Nothing);
         let mut random = Random::new(seed);
-        let monitor = |_| History::new(trace.clone());
+        let monitor =
+            |_| History::new(trace.clone(), Deliveries::new(workload.outboxes.clone(), seed));
         let (cluster, history) = VirtualCluster::new(spec, random.draw(), trace.clone(), monitor)
             .expect("a disk in memory can be formatted");
         let mut run =
@@ -202,6 +211,7 @@ impl Run<'_> {
         let injector = FaultInjector::new(&plan, &mut self.cluster, &mut self.random, &mut counts);
         injector.inject_faults().await.map_err(node_finding)?;
         has_faults.set(false);
+        self.history.lock().deliveries.end_faults();
         if let Err(finding) = self.await_recovery(&mut clients).await {
             // Replicas that differ stop serving, which explains a lack of progress.
             let is_stuck = finding.kind == FindingKind::NoProgress;
@@ -274,7 +284,7 @@ impl Run<'_> {
             self.pass(POLL_INTERVAL).await?;
             while clients.try_join_next().is_some() {}
             let is_late = Instant::now() >= deadline;
-            let missing = match (clients.is_empty(), self.state.missed_goal()) {
+            let missing = match (clients.is_empty(), self.state.missed_goal(&self.history)?) {
                 (false, _) => Some("the last step of a client has not returned.".to_owned()),
                 (true, Some(goal)) if !is_late => Some(goal),
                 (true, goal) => self.unavailable().await.or(goal),

@@ -1,4 +1,4 @@
-//! `cluster`. The example `job_queue` of `paxos-actors` has a sound worker.
+//! `cluster`. The tests of the stores cover its delivery of outboxes.
 
 use std::time::Duration;
 

@@ -8,7 +8,8 @@ use paxos_actors::config::StartError;
 use paxos_actors::internal::{Directory, Snapshots, format};
 use paxos_actors::node::bootstrap::InitOptions;
 use paxos_core::internal::VersionEnvelope;
-use paxos_core::{FrameworkVersion, Slot};
+use paxos_core::{Context, FrameworkVersion, Outbox, Slot, StateMachine, forward_state_machine};
+use serde::{Deserialize, Serialize};
 
 use super::service::{Old as Sum, OldCommand::Add};
 use crate::support::{Cluster, answered, until};
@@ -85,5 +86,31 @@ async fn a_new_cluster_does_not_wait_for_a_member_that_never_starts() {
     cluster.restart::<Sum>(1).await;
     let has_switched = async || snapshot_version(&cluster).await == FrameworkVersion::LATEST;
     until("the node switches", has_switched).await;
+    cluster.stop_all().await;
+}
+
+/// Its version 2 needs an outbox, which a cluster has only after its switch.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(transparent)]
+struct WithOutbox(Sum);
+
+impl StateMachine for WithOutbox {
+    forward_state_machine!(self.0: Sum, except VERSION, on_upgrade);
+    const VERSION: u32 = 2;
+
+    fn on_upgrade(&mut self, context: &mut Context<'_>, to: u32) {
+        Outbox::new("versions").put(context, &to);
+    }
+}
+
+#[actix_rt::test]
+async fn the_version_of_a_service_rises_only_after_the_switch() {
+    let mut cluster = init_in_v1(3, |_| {});
+    cluster.start_all::<WithOutbox>().await;
+    until("the upgrade has put its effect", async || {
+        let status = cluster.admin.status(NodeId(1)).await;
+        status.is_ok_and(|status| status.facts.pending.is_some_and(|pending| pending.effects == 1))
+    })
+    .await;
     cluster.stop_all().await;
 }

@@ -122,6 +122,9 @@ pub struct Election {
     has_deferred_transfer: bool,
     /// The highest version of the service that this program supports.
     service_version: u32,
+    /// See [`Input::AwaitsSwitch`].
+    #[serde(default)]
+    awaits_switch: bool,
     /// The earliest time to propose a higher version again.
     upgrade_at: Time,
     started: Time,
@@ -190,6 +193,7 @@ impl Election {
             log: LogProgress::default(),
             has_deferred_transfer: false,
             service_version: 1,
+            awaits_switch: false,
             upgrade_at: now,
             started: now,
             leaderless_since: now,
@@ -357,7 +361,7 @@ impl Election {
     /// If the programs of all members support a higher version of the service, the leader proposes
     /// it as a membership change. So the version rises in the same slot on every node.
     fn upgrade_service(&mut self, now: Time, out: &mut Vec<Effect>) {
-        if !matches!(self.stage, Stage::Leading(_)) || now < self.upgrade_at {
+        if !matches!(self.stage, Stage::Leading(_)) || self.awaits_switch || now < self.upgrade_at {
             return;
         }
         let Some(version) = self.peers.common_service_version(now, self.service_version) else {
@@ -586,6 +590,7 @@ impl Role for Election {
             }
             Input::LogStalled(is_stalled) => self.on_log_stalled(now, is_stalled),
             Input::ReplicaStuck(is_stuck) => self.is_replica_stuck = is_stuck,
+            Input::AwaitsSwitch(awaits) => self.awaits_switch = awaits,
             Input::Members(configurations) => {
                 self.peers.set_reported(configurations);
                 self.forget_removed_nodes(now);

@@ -657,6 +657,7 @@ impl Role for Proposer {
                     self.on_advanced(now, next, configurations, clock, out);
                 }
                 LocalMessage::ServiceDeadline { next, at } => self.on_service_deadline(next, at),
+                LocalMessage::ServiceBacklog { next } => self.on_service_backlog(now, next),
                 LocalMessage::TrimAllowed { below } => self.safe = self.safe.max(below),
                 LocalMessage::BallotPromised { ballot } => {
                     self.round = self.round.max(ballot.round)

@@ -37,6 +37,14 @@ impl Proposer {
         }
     }
 
+    /// The replica has applied the slots below `next`, and needs a further batch at once.
+    pub(super) fn on_service_backlog(&mut self, now: Time, next: Slot) {
+        self.on_service_deadline(next, Some(Time(0)));
+        if let Some(leadership) = &mut self.leadership {
+            leadership.empty_after = leadership.empty_after.min(now);
+        }
+    }
+
     /// When the leader must propose a batch without commands, by its local clock. `None` if no
     /// timer is set, or if a batch with a late enough stamp is already proposed.
     pub(super) fn timed_batch_at(&self, leadership: &LeaderState) -> Option<Time> {

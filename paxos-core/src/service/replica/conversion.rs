@@ -1,4 +1,4 @@
-//! Gives the sessions, the keys and the time of a replica to another service.
+//! Gives the sessions, the keys, the pending entries and the time of a replica to another service.
 
 use super::Replica;
 use super::snapshot::ReplicaExtension;
@@ -12,16 +12,14 @@ pub fn change_service<Old: StateMachine, New: StateMachine>(
 ) -> (Old, Replica<New>) {
     let mut events = Vec::new();
     for to in old.version_in(old.next) + 1..=Old::VERSION {
-        let mut context = old.context(old.next, "", &mut events);
-        context.version = to;
-        context.random = old.random_stream(old.next, u32::MAX - to);
-        old.machine.on_upgrade(&mut context, to);
+        old.call_upgrade(old.next, to, &mut events);
     }
     let membership = old.configurations.newest().1.clone().with_service(New::NAME, New::VERSION);
     let new = Replica {
         sessions: old.sessions,
         keyed_replies: old.keyed_replies,
         keys: old.keys,
+        pending: old.pending,
         framework: old.framework,
         next: old.next,
         stamp: old.stamp,

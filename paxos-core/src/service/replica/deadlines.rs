@@ -23,7 +23,8 @@ impl<S: StateMachine> Replica<S> {
     /// Like [`Replica::report_deadline`]. While the service has a timer, it also asks for a batch
     /// every second, so that a change of leader delays the timer by at most 1 s and the outage.
     pub fn report_deadline_or_tick(&mut self) -> Option<LocalMessage> {
-        let tick = self.machine.next_deadline().map(|_| self.next_tick());
+        let has_timer = self.machine.next_deadline().is_some() || self.pending.waits_for_time();
+        let tick = has_timer.then(|| self.next_tick());
         self.report(self.next_batch_at().into_iter().chain(tick).min())
     }
 
@@ -51,18 +52,24 @@ impl<S: StateMachine> Replica<S> {
         let passed = at.is_some_and(|at| at <= self.stamp);
         let is_new = passed || self.reported_deadline != Some(at);
         self.reported_deadline = Some(at);
+        if self.has_run_most_messages && self.next_message_at().is_some_and(|at| at <= self.time())
+        {
+            return Some(LocalMessage::ServiceBacklog { next: self.next });
+        }
         is_new.then_some(LocalMessage::ServiceDeadline { next: self.next, at })
     }
 
     /// The earliest replicated time at which an unused session expires, a full table of keys gets
-    /// room, or the state machine has a deadline. If no batch is proposed by then, the leader must
-    /// propose one without commands.
+    /// room, a message is due, or the state machine has a deadline. If no batch is proposed by
+    /// then, the leader must propose one without commands.
     pub fn next_deadline(&self) -> Option<Time> {
         self.own_deadlines().chain(self.machine.next_deadline()).min()
     }
 
     fn own_deadlines(&self) -> impl Iterator<Item = Time> {
         let idle = self.configurations.at(self.next).sessions.idle;
-        self.sessions.next_deadline(idle).into_iter().chain(self.keys.next_deadline())
+        let deadlines =
+            [self.sessions.next_deadline(idle), self.keys.next_deadline(), self.next_message_at()];
+        deadlines.into_iter().flatten()
     }
 }

@@ -11,8 +11,9 @@ use crate::service::batch::Undecodable;
 use crate::service::drop_history::DropHistory;
 use crate::service::state_machine::{Context, RestoreError, StateMachine};
 
-/// Gets the index of each command before it runs, and `None` after it. A command includes its rule
-/// for access, the encoding of its reply, and with a key the end of its session.
+/// Gets the index of each command and scheduled message before it runs, and `None` after it. A
+/// command includes its rule for access, the encoding of its reply, and with a key the end of its
+/// session.
 pub type CommandWatch<'a, S> = &'a mut dyn FnMut(&mut S, Option<u32>);
 
 impl<S> Replica<S> {
@@ -44,14 +45,22 @@ impl<S: StateMachine> Replica<S> {
         context: &Context<'_>,
         command: &[u8],
     ) -> Option<Vec<u8>> {
-        let own = CommandPlace { slot: context.slot, index: context.index };
-        if !self.planned_drops.is_empty() && self.planned_drops.remove(&own) {
-            self.drops.add(context, command);
-        } else if !self.drops.refuses(context, command) {
+        if !self.take_planned_drop(context, command) && !self.drops.refuses(context, command) {
             return None;
         }
         self.replies = self.replies.plus(ContentHash::of(0).then(place(context)));
         Some(marks::dropped())
+    }
+
+    /// Whether the cluster has dropped the call at this place. If so, the history records it.
+    #[inline]
+    pub(super) fn take_planned_drop(&mut self, context: &Context<'_>, command: &[u8]) -> bool {
+        let own = CommandPlace { slot: context.slot, index: context.index };
+        let is_dropped = !self.planned_drops.is_empty() && self.planned_drops.remove(&own);
+        if is_dropped {
+            self.drops.add(context, command);
+        }
+        is_dropped
     }
 
     /// [`Replica::apply`] with a watch.

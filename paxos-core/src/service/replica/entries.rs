@@ -40,18 +40,25 @@ impl<S: StateMachine> Replica<S> {
             }
             ClusterEntry::Compare => self.run_entry(slot, batch, ClusterEntry::Upgrade(since)),
             ClusterEntry::Drops(entry) => {
-                let applied = self.run_tick(slot, batch);
+                let applied = self.run_hooks(slot, batch);
                 if let DropEntry::Verdict { slot, drops: Some(index), .. } = entry {
                     self.drops.on_verdict(CommandPlace { slot, index }, self.time());
                 }
                 Ok(applied)
             }
             ClusterEntry::Upgrade(version) => {
-                let applied = self.run_tick(slot, batch);
+                let applied = self.run_hooks(slot, batch);
                 self.framework = self.framework.max(version);
                 Ok(applied)
             }
         }
+    }
+
+    /// An entry runs no scheduled message, so that no message can fail in the slot of a verdict.
+    fn run_hooks(&mut self, slot: Slot, batch: &Batch) -> Applied {
+        let mut events = Vec::new();
+        self.advance_time(self.context(slot, "", &mut events), batch);
+        Applied { events, ..Applied::default() }
     }
 
     fn run_announcement(&mut self, slot: Slot, batch: &Batch, announced: Announcement) -> Applied {

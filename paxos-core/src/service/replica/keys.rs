@@ -2,9 +2,8 @@
 
 use bytes::Bytes;
 
-use super::Replica;
+use super::{Replica, Request};
 use crate::base::ids::{IdempotencyKey, SessionId, Slot};
-use crate::encoding::Encoding;
 use crate::protocol::key_limits::{KeyLimits, KeyUsage};
 use crate::protocol::value::Batch;
 use crate::service::command_basis::CommandBasis;
@@ -14,7 +13,7 @@ use crate::service::rejection::Rejection;
 use crate::service::state_machine::{Context, StateMachine};
 
 /// Whether a query is one about an idempotency key, which only the replica can answer.
-pub fn is_key_lookup(query: &[u8]) -> bool {
+pub(super) fn is_key_lookup(query: &[u8]) -> bool {
     ReadMemo::key_in_lookup(query).is_some() || KeyUse::key_in_lookup(query).is_some()
 }
 
@@ -56,7 +55,7 @@ impl<S: StateMachine> Replica<S> {
         context: &mut Context<'_>,
         key: &IdempotencyKey,
         bytes: &[u8],
-        command: S::Command,
+        request: Request<S::Command>,
         identities: &[String],
     ) -> Result<Bytes, Rejection> {
         if let Some(reply) = self.reply_to(context.identity, key)? {
@@ -66,7 +65,7 @@ impl<S: StateMachine> Replica<S> {
         }
         let reply = self
             .reply_if_dropped(context, bytes)
-            .unwrap_or_else(|| self.run_in_own_session(context, Encoding::of(bytes), command));
+            .unwrap_or_else(|| self.run_in_own_session(context, bytes, request));
         let reply = Bytes::from(reply);
         if self.framework.has_key_table() {
             self.keys.keep(context.time, context.identity, key, &reply);
@@ -83,12 +82,12 @@ impl<S: StateMachine> Replica<S> {
     fn run_in_own_session(
         &mut self,
         context: &mut Context<'_>,
-        encoding: Encoding,
-        command: S::Command,
+        bytes: &[u8],
+        request: Request<S::Command>,
     ) -> Vec<u8> {
         let session = self.sessions.next_id();
         context.session = session;
-        let reply = self.execute(context, encoding, command);
+        let reply = self.run_request(context, bytes, request);
         context.session = SessionId(0);
         self.machine.on_session_end(context, session);
         reply
@@ -136,6 +135,7 @@ mod tests {
     use crate::base::ids::{Ballot, NodeId, Origin, Time};
     use crate::base::version::FrameworkVersion;
     use crate::cluster::membership::{Configurations, Membership};
+    use crate::encoding::Encoding;
     use crate::protocol::entry::ClusterEntry;
     use crate::protocol::key_limits::KeyLimitsChange;
     use crate::protocol::local::ReadLevel;

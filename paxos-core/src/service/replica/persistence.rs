@@ -19,6 +19,7 @@ use crate::protocol::lineage::Lineage;
 use crate::protocol::value::Value;
 use crate::service::default_methods;
 use crate::service::drop_history::DropHistory;
+use crate::service::pending::table::PendingTable;
 use crate::service::state_machine::{RestoreError, StateMachine};
 
 impl<S: StateMachine> Replica<S> {
@@ -72,6 +73,7 @@ impl<S: StateMachine> Replica<S> {
             drops: Cow::Borrowed(&self.drops),
             seed: self.seed,
             fencing: self.fencing,
+            pending: Cow::Borrowed(self.pending.stored()),
             layout: has_layout.then(|| Self::state_layout(self.version_in(self.next))).flatten(),
         }
     }
@@ -151,6 +153,8 @@ impl<S: StateMachine> Replica<S> {
             drops: snapshot.drops.into_owned(),
             seed: snapshot.seed,
             fencing: snapshot.fencing,
+            pending: PendingTable::new(snapshot.pending.into_owned()),
+            has_run_most_messages: false,
             planned_drops: BTreeSet::new(),
             reported_deadline: None,
             overdue: None,
@@ -189,6 +193,11 @@ impl<S: StateMachine> Replica<S> {
     /// Slots, sessions and the numbers of the service continue at `first_number`: see
     /// [`StateMachine::on_restore`].
     pub fn begin_cluster(&mut self, genesis: Configurations, first_number: u64) {
+        // The restore may be a trial, which must reach no real receiver. A cluster that forms
+        // without a backup begins here too, but has applied no slot.
+        if self.next > Slot::FIRST {
+            self.pending.pause_outboxes();
+        }
         self.configurations = genesis;
         self.framework = FrameworkVersion::LATEST;
         self.leader = Ballot::ZERO;

@@ -3,13 +3,20 @@
 use bytes::Bytes;
 
 use super::Replica;
+use super::keys::is_key_lookup;
 use crate::base::ids::Time;
 use crate::encoding::marks;
 use crate::service::access::{Access, AccessContext};
 use crate::service::events::TopicFilter;
+use crate::service::pending::requests::PendingQuery;
 use crate::service::rejection::Rejection;
 use crate::service::state_machine::StateMachine;
 use crate::service::values::{check_query_version, decode_new_request, encode_answer};
+
+/// Whether the replica answers a query itself, without the service and its database.
+pub fn is_for_replica(query: &[u8]) -> bool {
+    is_key_lookup(query) || PendingQuery::decode(query).is_some()
+}
 
 impl<S: StateMachine> Replica<S> {
     /// Answers an encoded query, for a caller with an empty identity.
@@ -35,6 +42,9 @@ impl<S: StateMachine> Replica<S> {
     /// As for [`Replica::query`].
     pub fn query_for(&self, identity: &str, now: Time, bytes: &[u8]) -> Result<Bytes, Rejection> {
         if let Some(answer) = self.answer_key_lookup(identity, bytes) {
+            return Ok(answer);
+        }
+        if let Some(answer) = self.answer_pending(identity, now, bytes) {
             return Ok(answer);
         }
         // No other program reads a query, so its encoding need not wait for the cluster.

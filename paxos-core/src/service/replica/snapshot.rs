@@ -21,6 +21,7 @@ use crate::protocol::lineage::Lineage;
 use crate::service::batch::encode;
 use crate::service::drop_history::DropHistory;
 use crate::service::key_table::KeyTable;
+use crate::service::pending::table::StoredPending;
 use crate::service::sessions::Sessions;
 use crate::service::state_machine::RestoreError;
 
@@ -85,11 +86,13 @@ pub(super) struct Snapshot<'a> {
     /// From version 4 on, they follow `recent`. That version leaves them out if there are none.
     #[serde(skip)]
     pub(super) drops: Cow<'a, DropHistory>,
-    /// From version 5 on, this and `fencing` follow the drops.
+    /// From version 5 on, this, `fencing` and `pending` follow the drops.
     #[serde(skip)]
     pub(super) seed: Option<Seed>,
     #[serde(skip)]
     pub(super) fencing: FencingNumber,
+    #[serde(skip)]
+    pub(super) pending: Cow<'a, StoredPending>,
 }
 
 /// The fields of a [`Snapshot`] before `configurations`.
@@ -125,7 +128,7 @@ impl<'a> Snapshot<'a> {
             _ => {
                 let parts = (parts, &self.keys, &self.lineage, &self.recent);
                 if version >= FrameworkVersion::V5 {
-                    let parts = (parts, &self.drops, self.seed, self.fencing);
+                    let parts = (parts, &self.drops, self.seed, self.fencing, &self.pending);
                     encode(&VersionEnvelope::new(version, parts))
                 } else if self.drops.places().is_empty() {
                     encode(&VersionEnvelope::new(version, parts))
@@ -179,8 +182,8 @@ impl<'a> Snapshot<'a> {
         let ((keys, lineage, recent), rest) = postcard::take_from_bytes(rest).map_err(invalid)?;
         let snapshot = Snapshot { keys, lineage, recent, ..snapshot };
         if version >= FrameworkVersion::V5 {
-            let (drops, seed, fencing) = postcard::from_bytes(rest).map_err(invalid)?;
-            return Ok(Snapshot { drops, seed, fencing, ..snapshot });
+            let (drops, seed, fencing, pending) = postcard::from_bytes(rest).map_err(invalid)?;
+            return Ok(Snapshot { drops, seed, fencing, pending, ..snapshot });
         }
         let has_drops = version >= FrameworkVersion::V4 && !rest.is_empty();
         let drops = if has_drops { postcard::from_bytes(rest) } else { Ok(Cow::default()) };

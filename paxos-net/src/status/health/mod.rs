@@ -69,6 +69,7 @@ impl ClusterHealth {
         health.findings.extend(health.findings_of_cluster());
         health.findings.extend(backups::findings(health.answered()));
         health.add_drops();
+        health.add_pending();
         HealthFinding::sort(&mut health.findings);
         health.complete_status();
         health
@@ -189,6 +190,15 @@ impl ClusterHealth {
             add(Symptom::Changing, "a change of the membership is not complete: stop no node yet");
         }
         findings
+    }
+
+    /// All replicas have the same pending entries, so the newest one speaks for the cluster.
+    fn add_pending(&mut self) {
+        let replicas =
+            self.answered().filter_map(|report| Some((report.next, report.facts.pending?)));
+        let Some((_, pending)) = replicas.max_by_key(|(next, _)| *next) else { return };
+        let finding = |text| HealthFinding::new(Symptom::PendingStuck, None, text);
+        self.findings.extend(pending.problems().into_iter().map(finding));
     }
 
     /// All replicas have the same drops, so each drop is one finding about the cluster.

@@ -459,6 +459,12 @@ pub enum Refused {
     /// The rule of the service denies the watch.
     #[error("access denied: the service does not allow this call for this identity")]
     Denied,
+    /// The table of scheduled messages and effects is full.
+    #[error(
+        "the cluster has no room for further scheduled messages and effects, so it refuses \
+         commands that add data: try again later. An admin sees the cause with `pending list`"
+    )]
+    PendingFull,
 }
 
 /// Checks the topics of one watch.

@@ -17,6 +17,7 @@ use crate::wire::backup::BackupCondition;
 use crate::wire::discovery::PeerDetails;
 use crate::wire::drops::DroppedCommands;
 use crate::wire::finding::HealthFinding;
+use crate::wire::pending::PendingStatus;
 use crate::wire::protocol::reports::LinkReport;
 
 /// Heartbeats that a node has received from its peers. A node records them only while a client asks
@@ -175,6 +176,8 @@ pub struct NodeFacts {
     pub holds_upgrade: bool,
     /// The version of its program, as its author numbers it.
     pub program_version: Option<String>,
+    /// The scheduled messages and the effects in its replica; `None` on a witness.
+    pub pending: Option<PendingStatus>,
 }
 
 /// How many commands a node applies, and how long they take.

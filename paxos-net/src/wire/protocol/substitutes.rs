@@ -1,5 +1,6 @@
 //! Substitutes for responses that a connection cannot carry.
 
+use paxos_core::FrameworkVersion;
 use paxos_core::internal::{Outcome, Page, marks, oversized_reply};
 use paxos_core::service::batch::COMMAND_MAX;
 
@@ -23,6 +24,16 @@ impl ClientResponse {
     #[must_use]
     pub fn too_large(&self) -> Self {
         self.exceeding(COMMAND_MAX)
+    }
+
+    /// Replaces a refusal that a client of this version could not decode.
+    #[inline]
+    pub fn restrict_to_version(&mut self, version: FrameworkVersion) {
+        if let Response::Refused(why @ Refused::PendingFull) = &mut self.response
+            && !version.has_pending_entries()
+        {
+            *why = Refused::NoSpace;
+        }
     }
 
     /// The size of the reply, the answer or the events in bytes, without the prefix of a replay.

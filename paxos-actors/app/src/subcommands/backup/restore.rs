@@ -141,7 +141,7 @@ impl RestoreCommand {
         } else if let Some(warning) = LeaseOption::warning(&options.preset) {
             output.message(warning);
         }
-        origin.report(manifest.cluster, output);
+        origin.report::<S>(manifest.cluster, output);
         let created = CreatedFiles::of(dir, &cluster);
         output.result(created.text(), &RestoredCluster { created, origin })?;
         Ok(Exit::Done)
@@ -182,7 +182,7 @@ impl RestoreCommand {
         if let Some(warning) = untested {
             output.message(format_args!("warning: {warning}"));
         }
-        origin.report(manifest.cluster, output);
+        origin.report::<S>(manifest.cluster, output);
         output.result(founded.text(), &RestoredCluster { created: founded, origin })?;
         Ok(Exit::Done)
     }
@@ -230,7 +230,7 @@ impl RestoreCommand {
 
 impl StateOrigin {
     /// Says with which state the new cluster starts. `former` has written the backup.
-    fn report(&self, former: ClusterId, output: &Output) {
+    fn report<S: StateMachine>(&self, former: ClusterId, output: &Output) {
         let state = match self {
             StateOrigin::PlainFile { counts } => plain_file::describe(*counts),
             StateOrigin::Backup(DatedSlot { slot, date }) => {
@@ -240,6 +240,13 @@ impl StateOrigin {
             }
         };
         output.message(format_args!("the new cluster starts with {state}"));
+        let has_outboxes = S::ACTOR.is_some_and(|actor| !actor.outboxes.is_empty());
+        if has_outboxes && matches!(self, StateOrigin::Backup(_)) {
+            output.message(
+                "its outboxes deliver nothing, so that a trial reaches no receiver. If it replaces \
+                 the old cluster, run `pending resume outboxes`",
+            );
+        }
         // Another thread writes these lines, which could otherwise end up within the result.
         stderr::flush();
     }

@@ -83,9 +83,8 @@ impl Check {
             PacketLoss => Check::Loss,
             Down | Refused | LinkDown | AddressOutdated => Check::Network,
             FarLeader => Check::Placement,
-            CommandDropped | AwaitsVerdict | HookFails | OtherService | DifferencesAllowed => {
-                Check::Service
-            }
+            CommandDropped | PendingStuck | AwaitsVerdict | HookFails | OtherService
+            | DifferencesAllowed => Check::Service,
             SettingsDiffer => Check::Settings,
             TightTimers => Check::Timers,
             OldProgram => Check::Version,

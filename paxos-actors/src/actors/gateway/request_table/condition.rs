@@ -32,6 +32,10 @@ pub(crate) struct GatewayCondition {
     /// applied in every later slot.
     pub(crate) service_version: u32,
     pub(crate) encodings: Option<AcceptedEncodings>,
+    /// Whether every replica can apply an order about pending entries. It never becomes false.
+    pub(crate) has_pending_entries: bool,
+    /// While their table is full, this node proposes no command that adds data.
+    pub(crate) is_pending_full: bool,
     /// The ticket of the reads that the state machine started to answer last.
     pub(crate) answering: u64,
     /// The leader, if it may answer reads in the place of this node.
@@ -53,6 +57,8 @@ impl Default for GatewayCondition {
             remote_replicas: None,
             service_version: 1,
             encodings: None,
+            has_pending_entries: false,
+            is_pending_full: false,
             answering: 0,
             substitute: None,
             reach: Unavailable::default(),

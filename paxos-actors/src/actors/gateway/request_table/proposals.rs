@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use paxos_core::internal::{BATCH_MAX, Commands, Entry, Origin, detach_memos};
+use paxos_core::internal::{BATCH_MAX, Commands, Entry, Origin, PendingOrder, detach_memos};
 use paxos_core::service::batch::COMMAND_MAX;
 use paxos_core::{Proposal, Rejection, Time};
 use paxos_net::internal::Call;
@@ -67,6 +67,10 @@ impl ProposalBuilder {
         is_checked: bool,
         condition: &GatewayCondition,
     ) -> Result<(), Rejection> {
+        if PendingOrder::is_in(command) {
+            let is_valid = condition.has_pending_entries && PendingOrder::decode(command).is_some();
+            return if is_valid { Ok(()) } else { Err(Rejection::NotACommand) };
+        }
         let version = condition.service_version;
         if let Some(accepted) = condition.encodings {
             accepted.check(command, version)?;
@@ -81,11 +85,16 @@ impl ProposalBuilder {
     fn check(&self, pending: &Pending, condition: &GatewayCondition) -> Result<(), Refused> {
         let Some(command) = command_of(&pending.call) else { return Ok(()) };
         self.decode(command, pending.is_checked, condition).map_err(Refused::Rejected)?;
-        if condition.is_database_short && (self.rules.store.adds_data)(command) {
-            Err(Refused::NoSpace)
+        let refusal = if condition.is_database_short {
+            Refused::NoSpace
+        } else if condition.is_pending_full {
+            Refused::PendingFull
         } else {
-            Ok(())
-        }
+            return Ok(());
+        };
+        // Deliveries and operators make room with their orders.
+        let adds_data = !PendingOrder::is_in(command) && (self.rules.store.adds_data)(command);
+        if adds_data { Err(refusal) } else { Ok(()) }
     }
 
     pub(super) fn on_log_capacity(&mut self, now: Time, log_capacity: LogCapacity) {

@@ -17,7 +17,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use actix::Recipient;
-use paxos_core::internal::{SnapshotSchedule, StateHash, is_key_lookup, marks};
+use paxos_core::internal::{SnapshotSchedule, StateHash, is_for_replica, marks};
 use paxos_core::{Slot, Time};
 
 use self::commits::Committer;
@@ -106,6 +106,11 @@ impl StateStore for DatabaseStore {
         groups: Vec<QueryGroup>,
     ) -> Result<OfferedQueries, ApplyError> {
         let Some(pool) = &mut self.pool else { return Ok(OfferedQueries::Returned(groups)) };
+        // These need no commit, which would store all pending entries for each page of an outbox.
+        let mut queries = groups.iter().flat_map(|group| &group.queries);
+        if queries.all(|(_, query)| is_for_replica(query)) {
+            return Ok(OfferedQueries::Returned(groups));
+        }
         if database_of(replica).usable().is_ok_and(|database| database.hides_changes()) {
             if self.committer.lacks_room(&self.router) {
                 return Ok(OfferedQueries::Returned(groups));
@@ -124,7 +129,7 @@ impl StateStore for DatabaseStore {
         for group in groups {
             let mut known = BTreeMap::new();
             for (index, (identity, query)) in group.queries.iter().enumerate() {
-                if is_key_lookup(query) {
+                if is_for_replica(query) {
                     let answer = replica.query_for(identity, now, query).unwrap_or_default();
                     known.insert(index, answer);
                 } else if !state.reader.has_rule && replica.denies_query(identity, query) {

@@ -1,0 +1,9 @@
+//! Work that a service has left for later: scheduled messages, and the effects in its outboxes.
+//!
+//! The table belongs to the replica, beside the sessions and the keys. So it works the same in
+//! memory and on every database, and the cluster can drop a message that panics.
+
+pub(crate) mod changes;
+pub(crate) mod entry;
+pub(crate) mod requests;
+pub(crate) mod table;
