@@ -119,6 +119,12 @@ groups:
         annotations:
           summary: "A command of {{ $labels.identity }} has failed on every replica: run `drops show {{ $labels.slot }}`"
           runbook_url: docs/operate/runbooks.md#a-command-was-dropped
+      - alert: PaxosPendingStuck
+        expr: max by (job) (paxos_pending_stuck) == 1
+        for: 1m
+        annotations:
+          summary: "Scheduled messages or effects need an operator: `status` names the remedy"
+          runbook_url: docs/operate/runbooks.md#messages-or-effects-are-stuck
       - alert: PaxosAwaitsVerdict
         # The range bridges the restarts of a retry.
         expr: max_over_time(paxos_awaits_verdict[1m]) == 1

@@ -26,7 +26,7 @@ pub const COUNTER: &str = "counter";
 pub const APPS: [&str; 3] = [COUNTER, "chat", "lock"];
 
 /// The programs with a database that tests run.
-const ON_DISK: [&str; 3] = ["disk-counter", "disk_kv", "sql"];
+const ON_DISK: [&str; 4] = ["agenda", "disk-counter", "disk_kv", "sql"];
 
 /// Returns the path of an app, of a program with a database, or of a program that is built already:
 /// one of this package, or one with an absolute path.
@@ -39,11 +39,12 @@ const ON_DISK: [&str; 3] = ["disk-counter", "disk_kv", "sql"];
 pub fn app(name: &str) -> PathBuf {
     static PROGRAMS: OnceLock<BTreeMap<String, PathBuf>> = OnceLock::new();
     static DATABASES: OnceLock<BTreeMap<String, PathBuf>> = OnceLock::new();
-    let groups = [(APPS, &PROGRAMS), (ON_DISK, &DATABASES)];
+    let groups = [(&APPS[..], &PROGRAMS), (&ON_DISK[..], &DATABASES)];
     let Some((names, built)) = groups.into_iter().find(|(names, _)| names.contains(&name)) else {
         return profile_dir().join(name);
     };
-    built.get_or_init(|| build(names.map(|app| ["--bin", app]).as_flattened()))[name].clone()
+    let targets: Vec<_> = names.iter().flat_map(|app| ["--bin", app]).collect();
+    built.get_or_init(|| build(&targets))[name].clone()
 }
 
 /// Builds another program of the workspace in the same way, and returns its path.

@@ -1,6 +1,7 @@
-//! The service `counter` on each kind of database, and checks of the store on SQLite. No product
-//! depends on this crate.
+//! The service `counter` on each kind of database, other services on the stores, and checks of the
+//! store on SQLite. No product depends on this crate.
 
+pub mod agenda;
 pub mod ballast;
 pub mod bare_store;
 pub mod disk_counters;

@@ -79,6 +79,16 @@ tests:
       - {eval_time: 145m, alertname: PaxosCommandDropped, exp_alerts: []}
   - interval: 15s
     input_series:
+      - {series: 'paxos_pending_stuck{job="dead", instance="1"}', values: 1x8}
+      - {series: 'paxos_pending_stuck{job="dead", instance="2"}', values: 1x8}
+      - {series: 'paxos_pending_stuck{job="resumed", instance="1"}', values: 1 1 0x6}
+    promql_expr_test:
+      - eval_time: 2m
+        expr: count by (job) (ALERTS{alertstate="firing", alertname="PaxosPendingStuck"})
+        exp_samples:
+          - {labels: '{job="dead"}', value: 1}
+  - interval: 15s
+    input_series:
       - {series: 'paxos_awaits_verdict{instance="retries"}', values: 1 1 stale 0 1 1 1 1 stale 1x4}
       - {series: 'paxos_awaits_verdict{instance="brief"}', values: 1 1 0x12}
     promql_expr_test:

@@ -51,6 +51,7 @@ mod node_log;
 mod old_disks;
 mod own_service;
 mod peer_hosts;
+mod pending;
 mod private_rooms;
 mod program;
 mod quorums;

@@ -5,4 +5,6 @@ mod conversion;
 mod gauges;
 mod kit;
 mod nodes;
+mod pending;
+mod pending_nodes;
 pub mod seats;

@@ -1,0 +1,87 @@
+//! Scheduled messages and outboxes in real nodes: a panic on each kind of state, and a full table.
+
+use paxos_actors::{ClientOf, NodeId, StateMachine};
+use paxos_core::ReadLevel;
+use paxos_core::internal::{PendingOrder, PendingQuery, PendingSelection};
+use paxos_net::internal::{order_pending, read_pending};
+use paxos_net::protocol::Refused;
+use paxos_net::{Client, ClientError};
+use paxos_test_stores::agenda::in_memory::{Agenda, calls};
+use paxos_test_stores::agenda::{Delay, on_keys, on_sqlite};
+
+use crate::access::nodes::{HttpSender, NODE_TOKEN, Nodes, settled, until};
+
+async fn order(admin: &Client, order: PendingOrder) {
+    until(async || order_pending(admin, &order).await.ok()).await;
+}
+
+async fn a_hundred_panics_cause_one_drop<S: StateMachine>() {
+    let home = tempfile::tempdir().unwrap();
+    let corrected = home.path().join("corrected");
+    let nodes = Nodes::start::<S>(|node| node.restart_after_panics()).await;
+    let client: ClientOf<Agenda> = nodes.remote(1, "client").typed().unwrap();
+    let crashes = calls::CrashLater { count: 100, unless: corrected.to_str().unwrap().into() };
+    until(async || client.send_once("crashes", crashes.clone()).await.ok()).await;
+    let admin = nodes.remote(1, "admin");
+    let status = until(async || {
+        let status = admin.status(NodeId(1)).await.ok()?;
+        (status.facts.pending?.suspended == 99).then_some(status)
+    })
+    .await;
+    assert_eq!((status.drops.count, status.facts.pending.unwrap().dead), (1, 1));
+
+    std::fs::write(corrected, "").unwrap();
+    order(&admin, PendingOrder::ResumeMessages(None)).await;
+    order(&admin, PendingOrder::Retry(PendingSelection::default())).await;
+    until(async || (client.send(calls::Count).await == Ok(100)).then_some(())).await;
+    assert_eq!(admin.status(NodeId(1)).await.unwrap().drops.count, 1);
+    nodes.stop().await;
+}
+
+#[tokio::test]
+async fn a_hundred_panics_on_keys_cause_one_drop() {
+    a_hundred_panics_cause_one_drop::<on_keys::Service>().await;
+}
+
+#[tokio::test]
+async fn a_hundred_panics_on_sqlite_cause_one_drop() {
+    a_hundred_panics_cause_one_drop::<on_sqlite::Service>().await;
+}
+
+#[tokio::test]
+async fn a_full_table_refuses_new_data_until_an_admin_makes_room() {
+    let nodes = Nodes::start::<Agenda>(|node| node).await;
+    let client: ClientOf<Agenda> = nodes.remote(1, "client").typed().unwrap();
+    let plan = calls::Plan { token: 7, delay: Delay::Date(u64::MAX), declines: false };
+    settled(async || client.send_once("plan", plan.clone()).await).await.unwrap().unwrap();
+    let fill = calls::Mail { count: 512, text: "x".repeat(512 << 10) };
+    let last = until(async || client.send_once("fill", fill.clone()).await.ok()).await;
+    let put = async || client.send(calls::Put { key: 1, value: 1 }).await;
+    let full = ClientError::Refused(Refused::PendingFull);
+    until(async || (put().await == Err(full.clone())).then_some(())).await;
+    assert!(full.certainly_not_applied() && full.may_be_temporary());
+
+    let operator = HttpSender(None, NODE_TOKEN);
+    let refusal =
+        nodes.http_once(1, operator, "POST /v1/command/put", r#"{"key":1,"value":1}"#).await;
+    assert_eq!(refusal.status, 429);
+    assert!(refusal.text().contains("pending list"));
+    let internal = nodes.http(1, operator, "POST /v1/command/ring", "").await;
+    assert_eq!(internal.status, 404);
+    assert_eq!(
+        settled(async || client.send_once("c", calls::Cancel { token: 7 }).await).await,
+        Ok(true)
+    );
+
+    let selection = PendingSelection { ids: vec![last], ..PendingSelection::default() };
+    let list = PendingQuery::List { selection: selection.clone(), from: 0 };
+    let as_client = nodes.remote(1, "client");
+    let denied = settled(async || read_pending(&as_client, &list, ReadLevel::Stale).await).await;
+    assert_eq!(denied, Err(ClientError::Denied));
+    let admin = nodes.remote(1, "admin");
+    order(&admin, PendingOrder::Discard(selection)).await;
+    until(async || put().await.ok()).await;
+    let pending = admin.status(NodeId(1)).await.unwrap().facts.pending.unwrap();
+    assert!(pending.effects >= 511 && pending.problems().concat().contains("of 256 MiB"));
+    nodes.stop().await;
+}
