@@ -86,7 +86,7 @@ pub use crate::service::pending::requests::{
 };
 pub use crate::service::pending::table::{PENDING_BYTES_MAX, PendingSummary};
 pub use crate::service::read_memo::{ReadMemo, RecordedRead, detach_memos};
-pub use crate::service::replica::conversion::change_service;
+pub use crate::service::replica::conversion::{change_service, keeps_messages};
 pub use crate::service::replica::cursor::{LogClocks, LogCursor};
 pub use crate::service::replica::dropping::drops_in_snapshot;
 pub use crate::service::replica::history_mark::HistoryMark;

@@ -6,7 +6,9 @@ use std::fs::{self, DirEntry, File};
 use std::io::{self, BufReader, ErrorKind, Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
 
-use paxos_core::internal::{ClusterId, Replica, change_service, service_of_snapshot};
+use paxos_core::internal::{
+    ClusterId, Replica, change_service, keeps_messages, service_of_snapshot,
+};
 use paxos_core::{Configurations, Membership, NodeId, Slot, StateMachine, Value};
 use tempfile::TempDir;
 use thiserror::Error;
@@ -139,6 +141,10 @@ pub fn convert_state<Old: StateMachine, D: DiskStateMachine>(
     let replica = Replica::<Old>::restore_verified(&current).map_err(io::Error::other)?;
     drop(state);
     let (old, replica) = change_service::<Old, OnDisk<D>>(replica);
+    if !keeps_messages::<Old, _>(&replica) {
+        let text = "the scheduled messages stay: give both services the same type of commands";
+        return Err(io::Error::other(text));
+    }
     let mut replay = LogReplay::with_new_database(Box::new(replica), None, cluster, scratch)?;
     convert(old, database_of(&mut *replay.replica).typed()?)?;
     replay.save(scratch).map_err(io::Error::other)

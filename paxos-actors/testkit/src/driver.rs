@@ -261,6 +261,7 @@ impl<S: StateMachine> Driver<S> {
     pub fn restore_backup(&mut self, first_number: u64) {
         self.restart();
         self.replica.begin_cluster(self.replica.configurations().clone(), first_number);
+        self.replica.pause_outboxes();
         self.restart();
         self.log.clear();
     }

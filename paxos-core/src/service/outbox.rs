@@ -6,13 +6,10 @@ use std::time::Duration;
 
 use serde::Serialize;
 
+use crate::encoding::Encoding;
 use crate::encoding::survey::ContentHash;
-use crate::encoding::{Encoding, EncodingError};
 use crate::service::context::Context;
 use crate::service::pending::entry::{PendingDue, PendingEntry, micros};
-
-/// A larger effect is dead at once, because it would not fit into the answer to a query.
-const EFFECT_BYTES_MAX: usize = 16 << 20;
 
 /// Effects of the type `E`, such as mails, that wait for their delivery. An actor declares it as a
 /// constant with `#[outbox]`.
@@ -89,8 +86,8 @@ impl<E> Outbox<E> {
 
     /// Adds an effect, unless the command returns `Err`. Returns the id that the handler will get.
     ///
-    /// The id stays the same across attempts, leaders and restores, so that the receiver can ignore
-    /// repeats. It is below 2^53, and no other effect of the cluster has it.
+    /// The id stays the same across attempts and leaders, and in a backup, so that the receiver can
+    /// ignore repeats. It is below 2^53, and no other effect of the cluster has it.
     ///
     /// # Panics
     /// In a slot from before the switch to release 0.6.0.
@@ -102,12 +99,7 @@ impl<E> Outbox<E> {
         let id = context.next_pending_id();
         let due = PendingDue::Delivery { position: id, since: context.date.map_or(id, micros) };
         // An effect can outlast the program that has written it, so its fields need their names.
-        let content = match Encoding::SelfDescribing.encode(effect) {
-            Ok(bytes) if bytes.len() > EFFECT_BYTES_MAX => {
-                Err(EncodingError::new("an effect has at most 16 MiB"))
-            }
-            content => content,
-        };
+        let content = Encoding::SelfDescribing.encode(effect);
         let entry = PendingEntry::new(self.name, "", content, due);
         let hash = ContentHash::of_named_fields(effect).unwrap_or_default();
         context.add_pending(id, entry, hash, None);

@@ -9,6 +9,7 @@ use paxos_tests::processes::{Cluster, until};
 use serde_json::{Value, json};
 
 use crate::http_client::text_of;
+use crate::peer_hosts::PeerHosts;
 
 const AGENDA: &str = "agenda";
 
@@ -124,4 +125,21 @@ fn a_restored_cluster_delivers_nothing_until_it_is_resumed() {
     await_output(&new, &format!("pending discard {} --timeout 60s", ring["id"]), 0, "entries: 1");
     await_output(&new, "pending resume outboxes --timeout 60s", 0, "resumed effects: 1");
     assert_eq!(await_mails(&file, 1), [format!("{id} 0")].into());
+}
+
+#[test]
+fn hosts_with_a_list_of_peers_deliver_unless_they_have_formed_from_a_backup() {
+    let old = PeerHosts::formed(AGENDA);
+    let file = old.path("mails");
+    let text = format!("text={}", path_text(&file));
+    old.call(&["command", "mail", "count=1", &text]);
+    await_mails(&file, 1);
+    let backup = old.path("backup");
+    old.call(&["backup", path_text(&backup)]);
+
+    let mut new = PeerHosts::new(AGENDA, 3, 3);
+    new.start_all(1..=3);
+    new.call(&["restore", path_text(&backup)]);
+    new.call(&["command", "mail", "count=1", &text]);
+    assert!(new.call(&["pending", "list"]).contains("effect mails  paused"));
 }

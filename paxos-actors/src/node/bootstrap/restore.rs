@@ -100,6 +100,8 @@ pub(crate) struct NewCluster {
     pub(crate) genesis: Membership,
     /// See [`ExtendedInitOptions::overrides_lease`].
     pub(crate) overrides_lease: bool,
+    /// Whether its state comes from a backup or a file, and is not the empty one.
+    pub(crate) is_restored: bool,
     pub(crate) clock: Clock,
 }
 
@@ -110,8 +112,12 @@ fn restore<S: StateMachine>(
     mut export: Option<ExportSource<'_>>,
 ) -> Result<(ClusterFile, Membership), InitError> {
     let genesis = extended.apply(options.membership()?)?;
-    let cluster =
-        NewCluster { genesis, overrides_lease: extended.overrides_lease, clock: Clock::Machine };
+    let cluster = NewCluster {
+        genesis,
+        overrides_lease: extended.overrides_lease,
+        is_restored: true,
+        clock: Clock::Machine,
+    };
     let first = FirstState::new::<S>(state, export.is_some(), cluster)?;
     if let Some(warning) = &first.warning {
         tracing::warn!(target: LOG_TARGET, "{warning}");
@@ -153,6 +159,9 @@ impl FirstState {
         let (first_number, warning) =
             first_number(cluster.clock.date(), replica.next(), replica.date())?;
         replica.begin_cluster(Configurations::genesis(genesis.clone()), first_number);
+        if cluster.is_restored {
+            replica.pause_outboxes();
+        }
         replica.verify_encoding()?;
         let next = replica.next();
         let state = replica.into_snapshot();

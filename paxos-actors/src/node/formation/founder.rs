@@ -107,7 +107,12 @@ async fn found(
     let overrides_lease = settings.shared.founding.lease.is_some();
     let founding = Founding {
         id,
-        cluster: NewCluster { genesis, overrides_lease, clock: host.clock.clone() },
+        cluster: NewCluster {
+            genesis,
+            overrides_lease,
+            is_restored: backup.is_some(),
+            clock: host.clock.clone(),
+        },
         backup,
         opener: host.opener.clone(),
     };

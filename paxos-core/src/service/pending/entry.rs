@@ -13,6 +13,9 @@ use crate::encoding::{EncodingError, marks};
 /// What an entry counts towards the limit of the table, besides its texts and its content.
 const ENTRY_BYTES: usize = 128;
 
+/// A larger entry is dead at once, because it would not fit into the answer to a query.
+const CONTENT_BYTES_MAX: usize = 16 << 20;
+
 /// An entry of the table. Snapshots and backups contain it, so its layout is frozen.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PendingEntry {
@@ -65,6 +68,10 @@ impl PendingEntry {
         content: Result<Vec<u8>, EncodingError>,
         due: PendingDue,
     ) -> Self {
+        let content = content.and_then(|bytes| match bytes.len() {
+            ..=CONTENT_BYTES_MAX => Ok(bytes),
+            _ => Err(EncodingError::new("it has more than 16 MiB")),
+        });
         let (content, state) = match content {
             // The entry may stay for long, so it keeps no spare capacity.
             Ok(bytes) => (bytes.into_boxed_slice().into(), PendingState::Waiting),

@@ -25,6 +25,12 @@ impl<S: StateMachine> Replica<S> {
         self.pending.summary(self.time(), self.date().map_or(0, micros))
     }
 
+    /// Lets the outboxes of a restored state wait for an operator. The restore may be a trial,
+    /// which must reach no real receiver.
+    pub fn pause_outboxes(&mut self) {
+        self.pending.pause_outboxes();
+    }
+
     /// Some pending entries. `now` is an estimate of replicated time.
     pub fn pending_page(&self, query: &PendingQuery, now: Time) -> PendingPage {
         let date = self.date().unwrap_or_default().saturating_add(now.since(self.time()));
@@ -162,7 +168,8 @@ impl<S: StateMachine> Replica<S> {
         context: &mut Context<'_>,
         message: &PendingEntry,
     ) -> Option<PendingState> {
-        if self.take_planned_drop(context, &message.content) {
+        // Each replica has encoded the content itself, so the history must not get these bytes.
+        if self.take_planned_drop(context, &[]) {
             // Otherwise 1,000 messages with one bug would cause 1,000 outages.
             self.pending.suspend(&message.name);
             let slot = context.slot.0;

@@ -193,11 +193,6 @@ impl<S: StateMachine> Replica<S> {
     /// Slots, sessions and the numbers of the service continue at `first_number`: see
     /// [`StateMachine::on_restore`].
     pub fn begin_cluster(&mut self, genesis: Configurations, first_number: u64) {
-        // The restore may be a trial, which must reach no real receiver. A cluster that forms
-        // without a backup begins here too, but has applied no slot.
-        if self.next > Slot::FIRST {
-            self.pending.pause_outboxes();
-        }
         self.configurations = genesis;
         self.framework = FrameworkVersion::LATEST;
         self.leader = Ballot::ZERO;

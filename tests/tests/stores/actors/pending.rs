@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use paxos_app::{Context, Outbox, Scheduled, StateMachine, actor, data};
 use paxos_core::internal::{
-    CommandPlace, Operation, Outcome, PendingOrder, PendingSelection, marks,
+    CommandPlace, Operation, Outcome, PendingOrder, PendingQuery, PendingSelection, Replica,
+    change_service, keeps_messages, marks,
 };
 use paxos_core::{LocalMessage, Rejection};
 use paxos_test_stores::agenda::faults::run_seed;
@@ -292,9 +293,33 @@ fn a_denied_message_and_an_oversized_effect_are_dead() {
     relay.advance(SECOND);
     let [denied, oversized] = relay.dead_entries().try_into().unwrap();
     assert_eq!(denied, "guarded: the access rule has denied it");
-    assert_eq!(oversized, "blobs: it cannot be stored: an effect has at most 16 MiB");
+    assert_eq!(oversized, "blobs: it cannot be stored: it has more than 16 MiB");
     let retry = PendingOrder::Retry(PendingSelection::default());
     assert_eq!(order(&mut relay, "admin/root", &retry), Some(1), "the effect has no content");
+}
+
+#[test]
+fn a_retried_effect_comes_in_its_turn_and_not_as_a_repeat() {
+    let mut relay = Local::<Relay>::new();
+    let [first, second] = [1, 2].map(|bytes| relay.send_as("user/ada", calls::Blob { bytes }));
+    let dead = vec![(first, "refused".to_owned())];
+    order(&mut relay, "app", &PendingOrder::Settle { delivered: Vec::new(), dead });
+    order(&mut relay, "admin/root", &PendingOrder::Retry(PendingSelection::default()));
+    let query =
+        PendingQuery::Deliverable { outbox: "blobs".into(), after: first, repeats: vec![first] };
+    let now = relay.time();
+    let page = relay.driver().replica.pending_page(&query, now);
+    assert_eq!(page.entries.iter().map(|(id, _)| *id).collect::<Vec<_>>(), [second, first]);
+}
+
+#[test]
+fn a_conversion_keeps_the_messages_of_a_hook_and_gives_them_to_no_other_type() {
+    let old = Local::<Relay>::with_old_rules(1).driver().restored().replica;
+    let (_, new) = change_service::<Relay, counter::CounterService>(old);
+    let new = Replica::<counter::CounterService>::restore_verified(&new.snapshot()).unwrap();
+    assert_eq!(new.pending_summary().messages, 1);
+    assert!(keeps_messages::<Relay, _>(&new));
+    assert!(!keeps_messages::<in_memory::Agenda, _>(&new));
 }
 
 #[test]

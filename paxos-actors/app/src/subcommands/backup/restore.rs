@@ -240,8 +240,7 @@ impl StateOrigin {
             }
         };
         output.message(format_args!("the new cluster starts with {state}"));
-        let has_outboxes = S::ACTOR.is_some_and(|actor| !actor.outboxes.is_empty());
-        if has_outboxes && matches!(self, StateOrigin::Backup(_)) {
+        if S::ACTOR.is_some_and(|actor| !actor.outboxes.is_empty()) {
             output.message(
                 "its outboxes deliver nothing, so that a trial reaches no receiver. If it replaces \
                  the old cluster, run `pending resume outboxes`",

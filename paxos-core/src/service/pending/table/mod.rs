@@ -100,6 +100,11 @@ impl PendingTable {
         self.stored.entries.get(&id)
     }
 
+    /// The messages in any state.
+    pub(crate) fn messages(&self) -> impl Iterator<Item = &PendingEntry> {
+        self.stored.entries.values().filter(|entry| !entry.is_effect())
+    }
+
     pub(crate) fn insert(&mut self, id: u64, entry: PendingEntry) {
         self.stored.next_id = self.stored.next_id.max(id + 1);
         self.index.add(id, &entry);

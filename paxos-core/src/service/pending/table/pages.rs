@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::ops::Bound;
 
 use super::PendingTable;
-use crate::service::pending::entry::{PendingEntry, PendingState};
+use crate::service::pending::entry::{PendingDue, PendingEntry, PendingState};
 use crate::service::pending::requests::{PendingPage, PendingQuery, PendingSelection};
 
 /// A page has up to this many entries, besides the repeats that the query names.
@@ -52,8 +52,13 @@ impl PendingTable {
         let later = (Bound::Excluded(after), Bound::Unbounded);
         let new = self.index.outboxes.get(outbox).into_iter().flat_map(|all| all.range(later));
         let mut bytes = 0;
-        for id in new.map(|(_, id)| id).take(PAGE_ENTRIES).chain(repeats) {
-            match self.get(*id).filter(|entry| entry.state == PendingState::Waiting) {
+        // An effect that an operator has retried has a new position. It must come in its turn, or
+        // the leader would skip those before it.
+        let is_passed = |entry: &&PendingEntry| matches!(entry.due, PendingDue::Delivery { position, .. } if position <= after);
+        let new = new.take(PAGE_ENTRIES).map(|(_, id)| (id, self.get(*id)));
+        for (id, entry) in new.chain(repeats.iter().map(|id| (id, self.get(*id).filter(is_passed))))
+        {
+            match entry.filter(|entry| entry.state == PendingState::Waiting) {
                 Some(_) if bytes >= PAGE_BYTES => break,
                 Some(entry) => {
                     bytes += entry.size();
