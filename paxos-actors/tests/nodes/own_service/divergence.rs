@@ -160,9 +160,9 @@ fn a_backup_does_not_shift_the_slots_of_regular_snapshots() {
 }
 
 /// Runs a command, and returns the slots that it may have.
-async fn run(cluster: &Cluster, command: Command) -> RangeInclusive<u64> {
+async fn run<S: StateMachine>(cluster: &Cluster, command: S::Command) -> RangeInclusive<u64> {
     let first = cluster.admin.read_index().await.unwrap().0;
-    cluster.run::<Jobs>(1, command).await;
+    cluster.run::<S>(1, command).await;
     first..=cluster.admin.read_index().await.unwrap().0 - 1
 }
 
@@ -170,19 +170,40 @@ async fn run(cluster: &Cluster, command: Command) -> RangeInclusive<u64> {
 async fn the_system_time_in_a_reply_raises_an_alarm_without_a_snapshot() {
     let cluster = Cluster::started::<Jobs>(3).await;
     cluster.run::<Jobs>(1, Command::Add).await;
-    let mut slots = run(&cluster, Command::ReturnSystemTime).await;
+    let mut slots = run::<Jobs>(&cluster, Command::ReturnSystemTime).await;
     let alarm = cluster.alarm("the replies of node").await;
     assert_says(&alarm, &["not deterministic"]);
     assert!(slots.any(|slot| slots_in(&alarm).contains(&slot)), "{alarm}");
     cluster.stop_all().await;
 }
 
+/// Its replicas differ in an order, which stops none of them. Any other difference in a small state
+/// could stop them before their next snapshot.
+#[derive(Default, Serialize, Deserialize)]
+struct Shuffled(Vec<u32>);
+
+impl StateMachine for Shuffled {
+    const NAME: &'static str = "service";
+    const ENCODING: Encoding = Encoding::Compact;
+    /// How many numbers to add, and a padding.
+    type Command = (u32, String);
+    type Reply = ();
+    type Query = ();
+    type Answer = ();
+
+    fn apply(&mut self, _: &mut Context<'_>, (count, _): (u32, String)) {
+        self.0.extend(HashSet::<u32>::from_iter(0..count));
+    }
+
+    fn query(&self, (): ()) {}
+}
+
 #[actix_rt::test]
-async fn the_system_time_in_the_state_raises_an_alarm_at_the_next_regular_snapshot() {
-    let mut cluster = Cluster::started::<Jobs>(3).await;
+async fn an_order_in_the_state_raises_an_alarm_at_the_next_regular_snapshot() {
+    let mut cluster = Cluster::started::<Shuffled>(3).await;
     let pad = async |cluster: &Cluster, kilobytes| {
         for _ in 0..kilobytes {
-            cluster.run::<Jobs>(1, Command::Pad("x".repeat(1000))).await;
+            cluster.run::<Shuffled>(1, (0, "x".repeat(1000))).await;
             // A node that lags would fetch the next snapshot instead of making its own.
             cluster.catch_up().await;
         }
@@ -192,18 +213,12 @@ async fn the_system_time_in_the_state_raises_an_alarm_at_the_next_regular_snapsh
         pad(&cluster, 4).await;
         cluster.snapshot(node).await;
     }
-    cluster.restart::<Jobs>(3).await;
-    let mut slots = run(&cluster, Command::StoreSystemTime).await;
-    // The log passes 20 kB. The replicas then stop, and the last commands may never return.
-    let pad_and_wait = async {
-        pad(&cluster, 12).await;
-        std::future::pending().await
-    };
-    let alarm = tokio::select! {
-        alarm = cluster.alarm("the states of node 2 and node 3") => alarm,
-        never = pad_and_wait => never,
-    };
-    assert_says(&alarm, &["not deterministic"]);
+    cluster.restart::<Shuffled>(3).await;
+    let mut slots = run::<Shuffled>(&cluster, (50, String::new())).await;
+    // The log passes 20 kB.
+    pad(&cluster, 12).await;
+    let alarm = cluster.alarm("the states of node 2 and node 3").await;
+    assert_says(&alarm, &["Only the order within a sequence differs"]);
     assert!(slots.any(|slot| slots_in(&alarm).contains(&slot)), "{alarm}");
     cluster.stop_all().await;
 }
