@@ -66,10 +66,10 @@ fn a_hundred_panicking_messages_cause_one_drop_and_run_after_a_correction() {
     assert_eq!(listed.lines().filter(|line| line.contains("message crash")).count(), 3);
 
     fs::write(corrected, "").unwrap();
-    let misspelt = cluster.run_as_admin(&words("pending resume messages crush --timeout 60s"));
+    let misspelt = cluster.run_as_admin(&words("pending resume messages crush"));
     misspelt.assert_error(1, &["Suspended methods: crash"]);
-    await_output(&cluster, "pending resume messages crash --timeout 60s", 0, "messages: 99");
-    await_output(&cluster, &format!("pending retry {} --timeout 60s", dead["id"]), 0, "entries: 1");
+    await_output(&cluster, "pending resume messages crash", 0, "messages: 99");
+    await_output(&cluster, &format!("pending retry {}", dead["id"]), 0, "entries: 1");
     await_output(&cluster, "query count", 0, "100");
     await_output(&cluster, "drops list", 0, "dropped commands: 1\n");
 }
@@ -97,8 +97,8 @@ fn bad_receivers_block_no_other_and_stay_visible() {
     await_mails(&late, 5);
     cluster.run(&words("pending list")).assert_failed(77);
     cluster.run_as_admin(&words("pending discard")).assert_failed(64);
-    await_output(&cluster, "pending discard --dead --timeout 60s", 0, "discarded entries: 1\n");
-    let again = cluster.run_as_admin(&words("pending retry --dead --timeout 60s"));
+    await_output(&cluster, "pending discard --dead", 0, "discarded entries: 1\n");
+    let again = cluster.run_as_admin(&words("pending retry --dead"));
     again.assert_error(1, &["no dead entry was retried"]);
     cluster.run(&words("command ring")).assert_error(64, &["no command `ring`"]);
 }
@@ -110,7 +110,7 @@ fn a_restored_cluster_delivers_nothing_until_it_is_resumed() {
     let file = home.path().join("missing/mails");
     let id = mail(&old, 1, path_text(&file));
     let backup = home.path().join("backup");
-    old.run_as_admin(&["backup", path_text(&backup), "--timeout", "60s"]).assert_ok();
+    old.run_as_admin(&["backup", path_text(&backup)]).assert_ok();
     drop(old);
 
     fs::create_dir(file.parent().unwrap()).unwrap();
@@ -122,8 +122,8 @@ fn a_restored_cluster_delivers_nothing_until_it_is_resumed() {
     assert!(!file.exists());
     let ring = await_output(&new, "pending list -o json", 0, "ring");
     let ring: Value = ring.lines().last().unwrap().parse().unwrap();
-    await_output(&new, &format!("pending discard {} --timeout 60s", ring["id"]), 0, "entries: 1");
-    await_output(&new, "pending resume outboxes --timeout 60s", 0, "resumed effects: 1");
+    await_output(&new, &format!("pending discard {}", ring["id"]), 0, "entries: 1");
+    await_output(&new, "pending resume outboxes", 0, "resumed effects: 1");
     assert_eq!(await_mails(&file, 1), [format!("{id} 0")].into());
 }
 

@@ -54,7 +54,10 @@ impl PendingTable {
         let mut bytes = 0;
         // An effect that an operator has retried has a new position. It must come in its turn, or
         // the leader would skip those before it.
-        let is_passed = |entry: &&PendingEntry| matches!(entry.due, PendingDue::Delivery { position, .. } if position <= after);
+        let is_passed = |entry: &&PendingEntry| match entry.due {
+            PendingDue::Delivery { position, .. } => position <= after,
+            PendingDue::Time(_) | PendingDue::Date(_) => false,
+        };
         let new = new.take(PAGE_ENTRIES).map(|(_, id)| (id, self.get(*id)));
         for (id, entry) in new.chain(repeats.iter().map(|id| (id, self.get(*id).filter(is_passed))))
         {
