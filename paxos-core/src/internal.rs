@@ -93,7 +93,9 @@ pub use crate::service::replica::history_mark::HistoryMark;
 pub use crate::service::replica::overdue::OverdueTimer;
 pub use crate::service::replica::queries::is_for_replica;
 pub use crate::service::replica::results::StateCopy;
-pub use crate::service::replica::snapshot::{service_of_snapshot, snapshot_for_new_cluster};
+pub use crate::service::replica::snapshot::{
+    service_of_snapshot, snapshot_for_new_cluster, snapshot_with_journal,
+};
 pub use crate::service::replica::streams::{SnapshotEncoder, SnapshotSource, read_snapshot};
 pub use crate::service::replica::types::{AcceptedEncodings, command_variants};
 pub use crate::service::replica::value_hash::hashed_form;

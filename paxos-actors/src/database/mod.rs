@@ -9,6 +9,7 @@ mod applied_position;
 pub(crate) mod error;
 pub(crate) mod handle;
 pub(crate) mod hook_failures;
+pub(crate) mod journal;
 pub(crate) mod on_disk;
 pub(crate) mod progress;
 pub(crate) mod reader;
@@ -17,7 +18,7 @@ pub(crate) mod rollback;
 pub(crate) mod scratch;
 pub(crate) mod state_machine;
 
-pub(crate) use self::applied_position::{applied_position_of, head_of};
+pub(crate) use self::applied_position::{applied_position_beside, applied_position_of, head_of};
 pub(crate) use self::error::is_of_disk;
 pub use self::error::{DatabaseDamage, DatabaseError};
 pub(crate) use self::handle::Database;

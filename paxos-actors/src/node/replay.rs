@@ -218,7 +218,8 @@ impl LogReplay {
         let (opened, position) = opened.transpose().map_err(failed)?.unzip();
         let head = match position.as_ref().and_then(Option::as_deref) {
             Some(position) => {
-                Some(head_of(cluster, position).ok_or(failed("its position is damaged"))?)
+                let head = head_of(cluster, position, folder.path()).map_err(failed)?;
+                Some(head.ok_or(failed("its position is damaged"))?)
             }
             // Data without an applied position would get its commands twice.
             None if database.is_some() => {
@@ -226,7 +227,7 @@ impl LogReplay {
             }
             None => None,
         };
-        let mut replica = service.recover(head, genesis).map_err(failed)?;
+        let mut replica = service.recover(head.as_deref(), genesis).map_err(failed)?;
         if let Some(opened) = opened {
             database_of(&mut *replica).attach(opened);
         }

@@ -223,6 +223,9 @@ pub trait AnyReplica: Any + Send {
     fn read_gauges(&self) -> Vec<f64>;
     fn verify_encoding(&self) -> Result<(), RestoreError>;
     fn snapshot(&self) -> Bytes;
+    fn snapshot_beside_journal(&self) -> Bytes;
+    fn begin_journal(&mut self) -> Vec<u8>;
+    fn continue_journal(&mut self) -> Option<Vec<u8>>;
     fn into_snapshot(self: Box<Self>) -> Bytes;
     /// `None` if the state cannot be streamed.
     fn snapshot_encoder(&self) -> Option<SnapshotEncoder<'_>>;
@@ -396,6 +399,18 @@ impl<S: StateMachine> AnyReplica for Replica<S> {
 
     fn snapshot(&self) -> Bytes {
         Replica::snapshot(self)
+    }
+
+    fn snapshot_beside_journal(&self) -> Bytes {
+        Replica::snapshot_beside_journal(self)
+    }
+
+    fn begin_journal(&mut self) -> Vec<u8> {
+        Replica::begin_journal(self)
+    }
+
+    fn continue_journal(&mut self) -> Option<Vec<u8>> {
+        Replica::continue_journal(self)
     }
 
     fn into_snapshot(self: Box<Self>) -> Bytes {

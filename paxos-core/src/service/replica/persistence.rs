@@ -35,6 +35,23 @@ impl<S: StateMachine> Replica<S> {
         self.encode_with(&machine)
     }
 
+    /// A snapshot without the pending entries, which a journal has instead.
+    pub fn snapshot_beside_journal(&self) -> Bytes {
+        let machine = self.encoded_machine();
+        let pending = Cow::Owned(self.pending.stored().without_entries());
+        Snapshot { pending, ..self.snapshot_with(&machine, Encoding::of(&machine)) }.encode()
+    }
+
+    /// All pending entries, as the beginning of a journal.
+    pub fn begin_journal(&mut self) -> Vec<u8> {
+        self.pending.begin_journal()
+    }
+
+    /// The bytes to append to that journal. `None` if this replica has begun none.
+    pub fn continue_journal(&mut self) -> Option<Vec<u8>> {
+        self.pending.continue_journal()
+    }
+
     pub(super) fn encoded_machine(&self) -> Vec<u8> {
         let version = self.version_in(self.next);
         let bytes = self.machine.snapshot(version);

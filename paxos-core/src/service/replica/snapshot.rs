@@ -57,6 +57,19 @@ pub fn snapshot_for_new_cluster(
     Ok((snapshot.next, snapshot.encode()))
 }
 
+/// The whole snapshot, from [`Replica::snapshot_beside_journal`] and the journal at that time.
+///
+/// # Errors
+/// [`RestoreError`] if either is invalid.
+///
+/// [`Replica::snapshot_beside_journal`]: super::Replica::snapshot_beside_journal
+pub fn snapshot_with_journal(bytes: &[u8], journal: &[u8]) -> Result<Bytes, RestoreError> {
+    let mut snapshot = Snapshot::decode(bytes)?;
+    let applied = snapshot.pending.to_mut().apply_journal(journal);
+    applied.map_err(|error| RestoreError(error.to_string()))?;
+    Ok(snapshot.encode())
+}
+
 /// The encoded form of a replica. It borrows the state of the state machine, which may be large.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Snapshot<'a> {

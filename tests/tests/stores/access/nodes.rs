@@ -110,12 +110,8 @@ impl Nodes {
         self.handles[node as usize - 1].http_address().unwrap().port()
     }
 
-    /// Restarts a node once it has a snapshot of all acknowledged commands.
-    pub async fn restart<S: StateMachine>(
-        &mut self,
-        node: u64,
-        change: impl Fn(NodeBuilder<S>) -> NodeBuilder<S>,
-    ) {
+    /// Waits until a node has a snapshot of all acknowledged commands.
+    pub async fn save(&self, node: u64) {
         let admin = self.remote(node, "admin");
         let end = settled(async || admin.read_index().await).await.unwrap();
         until(async || {
@@ -124,6 +120,15 @@ impl Nodes {
             (report.status.snapshot_end >= end).then_some(())
         })
         .await;
+    }
+
+    /// Restarts a node after [`Self::save`].
+    pub async fn restart<S: StateMachine>(
+        &mut self,
+        node: u64,
+        change: impl Fn(NodeBuilder<S>) -> NodeBuilder<S>,
+    ) {
+        self.save(node).await;
         let index = node as usize - 1;
         self.handles[index].stop().await;
         self.handles[index] = change(self.builder(node)).spawn().await.unwrap();
@@ -255,7 +260,7 @@ impl Nodes {
         tls_config(&self.path(folder.unwrap_or("client")), folder.is_some())
     }
 
-    fn path(&self, name: &str) -> PathBuf {
+    pub fn path(&self, name: &str) -> PathBuf {
         self.home.path().join(name)
     }
 }

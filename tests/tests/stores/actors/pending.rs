@@ -5,7 +5,7 @@ use std::time::Duration;
 use paxos_app::{Context, Outbox, Scheduled, StateMachine, actor, data};
 use paxos_core::internal::{
     CommandPlace, Operation, Outcome, PendingOrder, PendingQuery, PendingSelection, Replica,
-    change_service, keeps_messages, marks,
+    change_service, keeps_messages, marks, snapshot_with_journal,
 };
 use paxos_core::{LocalMessage, Rejection};
 use paxos_test_stores::agenda::faults::run_seed;
@@ -319,7 +319,42 @@ fn a_conversion_keeps_the_messages_of_a_hook_and_gives_them_to_no_other_type() {
     let new = Replica::<counter::CounterService>::restore_verified(&new.snapshot()).unwrap();
     assert_eq!(new.pending_summary().messages, 1);
     assert!(keeps_messages::<Relay, _>(&new));
-    assert!(!keeps_messages::<in_memory::Agenda, _>(&new));
+    assert!(!keeps_messages::<lock::LockServiceV2, _>(&new), "a trait has no names to check");
+}
+
+#[test]
+fn a_journal_has_every_change_of_the_table() {
+    for seed in 0..30 {
+        let mut random = paxos_testkit::Random::new(seed);
+        let mut relay = Local::<Relay>::in_version(1);
+        assert_eq!(relay.driver().replica.continue_journal(), None);
+        let mut journal = relay.driver().replica.begin_journal();
+        let mut ids = vec![0];
+        for step in 0..100 {
+            let id = random.pick(ids.clone()).unwrap();
+            let selection = PendingSelection { ids: vec![id], ..PendingSelection::default() };
+            let mut obey = |wanted| assert!(order(&mut relay, "app", &wanted).is_some());
+            match random.below(10) {
+                _ if step == 50 => relay.upgrade(),
+                0 => obey(PendingOrder::Discard(selection)),
+                1 => obey(PendingOrder::Retry(PendingSelection::default())),
+                2 => obey(PendingOrder::ResumeOutboxes),
+                3 => {
+                    obey(PendingOrder::Settle { delivered: vec![], dead: vec![(id, "no".into())] })
+                }
+                4 => relay.driver().replica.pause_outboxes(),
+                5 => relay.advance(SECOND),
+                6 | 7 => ids.push(relay.send_as("user/ada", calls::Blob { bytes: 3 })),
+                _ => ids.push(relay.send_as("user/ada", calls::Later { delay: 2 * SECOND }).0),
+            }
+            if step == 50 || random.below(2) == 0 {
+                let replica = &mut relay.driver().replica;
+                journal.extend(replica.continue_journal().unwrap());
+                let whole = snapshot_with_journal(&replica.snapshot_beside_journal(), &journal);
+                assert_eq!(whole.unwrap(), replica.snapshot(), "seed {seed}, step {step}");
+            }
+        }
+    }
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Scheduled messages and outboxes in real nodes: a panic on each kind of state, and a full table.
+//! Scheduled messages and outboxes in real nodes: panics, and large tables.
 
 use paxos_actors::{ClientOf, NodeId, StateMachine};
 use paxos_core::ReadLevel;
@@ -46,6 +46,50 @@ async fn a_hundred_panics_on_keys_cause_one_drop() {
 #[tokio::test]
 async fn a_hundred_panics_on_sqlite_cause_one_drop() {
     a_hundred_panics_cause_one_drop::<on_sqlite::Service>().await;
+}
+
+async fn a_large_table_is_stored_by_its_changes<S: StateMachine>() {
+    let mut nodes = Nodes::start::<S>(|node| node).await;
+    let client: ClientOf<Agenda> = nodes.remote(2, "client").typed().unwrap();
+    let admin = nodes.remote(2, "admin");
+    let schedule = async |count: u64| {
+        let later = calls::PutLater { count, delay: Delay::Date(u64::MAX) };
+        until(async || client.send_once(&count.to_string(), later.clone()).await.ok()).await
+    };
+    let folder = nodes.path("node-1/data/database");
+    let journals = || -> Vec<_> {
+        let files = std::fs::read_dir(&folder).unwrap().flatten();
+        let own = files.filter(|file| file.file_name().to_str().unwrap().starts_with("paxos-"));
+        own.filter_map(|file| Some((file.file_name(), file.metadata().ok()?.len()))).collect()
+    };
+    let last = schedule(10_000).await;
+    nodes.save(1).await;
+    let [(name, bytes)] = journals().try_into().unwrap();
+
+    let selection = PendingSelection { ids: vec![last], ..PendingSelection::default() };
+    order(&admin, PendingOrder::Discard(selection)).await;
+    schedule(3).await;
+    nodes.save(1).await;
+    let [(same_name, more_bytes)] = journals().try_into().unwrap();
+    assert!(same_name == name && (bytes + 1..bytes + 500).contains(&more_bytes));
+
+    nodes.try_restart::<S>(1).await.unwrap();
+    let messages = async || Some(admin.status(NodeId(1)).await.ok()?.facts.pending?.messages);
+    assert_eq!(until(messages).await, 10_002);
+    order(&admin, PendingOrder::Discard(PendingSelection::default())).await;
+    nodes.save(1).await;
+    until(async || journals().is_empty().then_some(())).await;
+    nodes.stop().await;
+}
+
+#[tokio::test]
+async fn a_large_table_on_keys_is_stored_by_its_changes() {
+    a_large_table_is_stored_by_its_changes::<on_keys::Service>().await;
+}
+
+#[tokio::test]
+async fn a_large_table_on_sqlite_is_stored_by_its_changes() {
+    a_large_table_is_stored_by_its_changes::<on_sqlite::Service>().await;
 }
 
 #[tokio::test]

@@ -1,15 +1,15 @@
 //! Decides when a replica commits to its database.
 
-use std::io;
 use std::sync::mpsc;
 use std::time::Duration;
+use std::{fs, io};
 
-use bytes::Bytes;
 use paxos_core::internal::SnapshotSchedule;
 use paxos_core::{Slot, Time};
 
 use super::exports::ExportInput;
 use super::folder::{DatabaseFolder, database_of};
+use super::heads::HeadWriter;
 use super::transfer::ViewUse;
 use super::views::ViewLender;
 use crate::database::DatabaseError;
@@ -38,9 +38,10 @@ const MARGIN_BYTES_MAX: u64 = 256 << 20;
 /// which a service in memory would take a snapshot also allow a trim.
 pub(crate) struct Committer {
     pub(crate) folder: DatabaseFolder,
+    heads: HeadWriter,
     commit_bytes: u64,
     every_bytes: u64,
-    /// The size of the last head. A commit waits for as many bytes of values.
+    /// The size of the last applied position. A commit waits for as many bytes of values.
     head_bytes: u64,
     /// States are compared when the log passes a multiple of this. It follows the size of the
     /// database, as the interval of snapshots does.
@@ -69,6 +70,7 @@ impl Committer {
         let comparison_bytes = comparison_bytes(&folder, every_bytes);
         Committer {
             folder,
+            heads: HeadWriter::new(commit_bytes / 4),
             commit_bytes,
             every_bytes,
             head_bytes: 0,
@@ -99,7 +101,7 @@ impl Committer {
     ) -> Result<bool, DatabaseError> {
         // A program with other types does not start, and must leave the data as it is.
         let is_due = wants_commit(replica) && replica.type_conflict().is_none();
-        Ok(!is_due || self.try_commit(replica)?.is_some())
+        Ok(!is_due || self.try_commit(replica)?)
     }
 
     /// Lets an imported replica take the place of the live one.
@@ -111,7 +113,8 @@ impl Committer {
         self.folder.replace(live, imported)?;
         let folder = self.folder.clone();
         let log_bytes = live.log_bytes().unwrap_or(0);
-        let new = Committer::new(folder, self.commit_bytes, self.every_bytes, log_bytes);
+        let mut new = Committer::new(folder, self.commit_bytes, self.every_bytes, log_bytes);
+        std::mem::swap(&mut new.heads, &mut self.heads);
         *self = Committer { has_threads: self.has_threads, ..new };
         Ok(())
     }
@@ -136,20 +139,23 @@ impl Committer {
         let allows_trim =
             schedule.due().is_some() || matches!(view_use, Some(ViewUse::Export { .. }));
         let is_full = log_bytes - self.committed >= self.commit_bytes.max(self.head_bytes).max(1)
-            || wants_commit(replica);
+            || wants_commit(replica)
+            || !self.heads.old_journals.is_empty();
         if !allows_trim && !is_full && view_use.is_none() {
             return Ok(());
         }
-        let Some(head) = self.commit(replica, router)? else {
+        if !self.commit(replica, router)? {
             if allows_trim {
                 // The next interval makes up for this trim.
                 schedule.on_stored(self.head_bytes);
             }
             views.refuse_requests();
             return Ok(());
-        };
+        }
+        self.remove_old_journals(replica, router)?;
         let send_view = match view_use {
             Some(purpose) => {
+                let head = replica.snapshot();
                 Some(views.lend(self.folder.view(replica)?, purpose, replica.log_digest(), head))
             }
             None => None,
@@ -183,7 +189,7 @@ impl Committer {
         if began < self.query_commit_at {
             return Ok(Some(self.query_commit_at));
         }
-        let is_committed = self.commit(replica, router)?.is_some();
+        let is_committed = self.commit(replica, router)?;
         let now = router.clock.now();
         self.query_commit_at = now.after(now.since(began) * QUERY_COMMIT_PAUSE);
         Ok((!is_committed).then_some(now))
@@ -201,7 +207,7 @@ impl Committer {
             self.commit(replica, router)?;
         }
         if self.measure_space(replica, router) == DiskSpace::Short && self.retry_at.is_none() {
-            if replica.next() != self.committed_next && self.commit(replica, router)?.is_none() {
+            if replica.next() != self.committed_next && !self.commit(replica, router)? {
                 return Ok(());
             }
             let reclaimed = database_of(replica).usable().and_then(|database| database.reclaim());
@@ -218,7 +224,7 @@ impl Committer {
         let needed = (copies > 0).then(|| {
             let files = self.folder.bytes();
             let stored = router.exports.borrow().bytes;
-            let bytes = bytes.unwrap_or(files);
+            let bytes = bytes.map_or(files, |bytes| bytes + self.heads.journal_bytes());
             let total = (1 + copies) * bytes + MARGIN_BYTES_MAX.min(bytes / 4);
             // The exports and the temporary files of the database are among the copies.
             let written = self.folder.export_bytes().saturating_sub(stored);
@@ -247,29 +253,46 @@ impl Committer {
         space
     }
 
-    /// Returns the head of the replica, or `None` if the disk has no room for the commit.
+    /// Returns false if the disk has no room for the commit.
     fn commit(
         &mut self,
         replica: &mut dyn AnyReplica,
         router: &Router,
-    ) -> Result<Option<Bytes>, DatabaseError> {
+    ) -> Result<bool, DatabaseError> {
         let began = router.clock.now();
-        let head = self.try_commit(replica)?;
-        if head.is_none() {
+        let is_committed = self.try_commit(replica)?;
+        if !is_committed {
             let now = router.clock.now();
             self.retry_at = Some(now.after(RETRY_PAUSE + now.since(began) * RETRY_FACTOR));
             self.measure_space(replica, router);
         }
-        Ok(head)
+        Ok(is_committed)
     }
 
-    fn try_commit(&mut self, replica: &mut dyn AnyReplica) -> Result<Option<Bytes>, DatabaseError> {
-        let Some(head) = self.folder.commit(replica)? else { return Ok(None) };
+    fn try_commit(&mut self, replica: &mut dyn AnyReplica) -> Result<bool, DatabaseError> {
+        let Some(bytes) = self.folder.commit(replica, &mut self.heads)? else { return Ok(false) };
         self.committed_next = replica.next();
         self.retry_at = None;
         self.committed = replica.log_bytes().unwrap_or(0);
-        self.head_bytes = head.len() as u64;
-        Ok(Some(head))
+        self.head_bytes = bytes;
+        Ok(true)
+    }
+
+    /// Call it right after a commit. The next start removes what remains.
+    fn remove_old_journals(
+        &mut self,
+        replica: &mut dyn AnyReplica,
+        router: &SharedRouter,
+    ) -> Result<(), DatabaseError> {
+        let old = std::mem::take(&mut self.heads.old_journals);
+        if old.is_empty() {
+            return Ok(());
+        }
+        self.sync(replica, router, move || {
+            for path in old {
+                fs::remove_file(path).ok();
+            }
+        })
     }
 
     /// Invariant: `then` runs only when the last commit is durable. A trim relies on that.

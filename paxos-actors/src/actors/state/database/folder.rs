@@ -6,10 +6,10 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::thread;
 
-use bytes::Bytes;
 use paxos_core::internal::ClusterId;
 use paxos_core::{Configurations, RestoreError, Slot};
 
+use super::heads::HeadWriter;
 use crate::config::start_error::StartError;
 use crate::database::error::reworded;
 use crate::database::{
@@ -122,26 +122,35 @@ impl DatabaseFolder {
         let is_missing = matches!(path.try_exists(), Ok(false));
         let opened = self.open_live(trimmed);
         let (database, position) = opened.map_err(|error| self.failed(error))?;
-        let foreign = || DatabaseError::Foreign { path: path.clone() };
-        let head =
-            position.as_deref().map(|position| head_of(self.cluster, position).ok_or_else(foreign));
-        let mut replica = service.recover(head.transpose()?, genesis.clone())?;
+        let head = position.map(|position| {
+            let head =
+                head_of(self.cluster, &position, &path).map_err(|error| self.failed(error))?;
+            head.ok_or_else(|| DatabaseError::Foreign { path: path.clone() })
+        });
+        let mut replica = service.recover(head.transpose()?.as_deref(), genesis.clone())?;
         database_of(&mut *replica).attach(database);
+        // A refused start leaves no new, empty database. `cp -r` would copy the database of another
+        // node into it, and `restore` would not convert the state of a service in memory.
+        let refuse = |mut replica: BoxedReplica, error: StartError| {
+            if is_missing {
+                database_of(&mut *replica).close();
+                remove(&path).map_err(|error| self.failed(error))?;
+            }
+            Err(error)
+        };
         if let Some(end) = exported {
             if end > replica.next() && end >= trimmed {
-                let imported = self.import_stored(service, snapshots, end, genesis)?;
-                self.replace(&mut replica, imported)?;
+                match self.import_stored(service, snapshots, end, genesis) {
+                    Ok(imported) => self.replace(&mut replica, imported)?,
+                    Err(error) => return refuse(replica, error),
+                }
             } else {
                 self.discard(end);
             }
         }
         if replica.next() < trimmed {
-            if is_missing {
-                // Otherwise `cp -r` would copy the database of another node into the empty one.
-                database_of(&mut *replica).close();
-                remove(&path).map_err(|error| self.failed(error))?;
-            }
-            return Err(DatabaseError::Behind { path, next: replica.next(), trimmed }.into());
+            let error = DatabaseError::Behind { path: path.clone(), next: replica.next(), trimmed };
+            return refuse(replica, error.into());
         }
         self.watch_files(&mut *replica)?;
         Ok(replica)
@@ -152,23 +161,20 @@ impl DatabaseFolder {
         database_of(replica).take_error().map_or(Ok(()), |error| Err(self.failed(error)))
     }
 
-    /// Commits all applied slots, without a sync. Returns the head of the replica, or `None` if the
-    /// disk has no room for the commit.
-    pub(crate) fn commit(
+    /// Commits all applied slots, usually without a sync. Returns the size of the applied position,
+    /// or `None` if the disk has no room for the commit.
+    pub(super) fn commit(
         &self,
         replica: &mut dyn AnyReplica,
-    ) -> Result<Option<Bytes>, DatabaseError> {
+        heads: &mut HeadWriter,
+    ) -> Result<Option<u64>, DatabaseError> {
         self.check(replica)?;
-        let head = replica.snapshot();
         let next = replica.next();
-        let position = applied_position_of(self.cluster, &head);
         // By default, a commit includes its sync.
         let _pending = self.begin_sync();
-        let committed = database_of(replica)
-            .usable()
-            .and_then(|database| database.commit_unsynced(next, &position));
-        let failed = |error| self.failed_in(&format!("the commit before slot {}", next.0), &error);
-        committed.map(|has_room| has_room.then_some(head)).map_err(failed)
+        heads
+            .commit(replica, self.cluster, &self.data.join(LIVE))
+            .map_err(|error| self.failed_in(&format!("the commit before slot {}", next.0), &error))
     }
 
     /// The node reports a stalled disk if the result lives too long.
@@ -289,8 +295,8 @@ impl DatabaseFolder {
     ) -> Result<BoxedReplica, StartError> {
         if self.imported(end).is_dir()
             && let Ok((_, Some(position))) = self.open(&self.imported(end))
-            && let Some(head) = head_of(self.cluster, &position)
-            && let Ok(imported) = service.recover(Some(head), genesis.clone())
+            && let Ok(Some(head)) = head_of(self.cluster, &position, &self.imported(end))
+            && let Ok(imported) = service.recover(Some(&head), genesis.clone())
             && imported.next() == end
         {
             tracing::info!(%end, "continuing with the import of the last run");

@@ -6,6 +6,7 @@
 pub(crate) mod commits;
 pub(crate) mod exports;
 pub(crate) mod folder;
+mod heads;
 mod query_pool;
 mod removals;
 pub(crate) mod retention;
@@ -106,7 +107,7 @@ impl StateStore for DatabaseStore {
         groups: Vec<QueryGroup>,
     ) -> Result<OfferedQueries, ApplyError> {
         let Some(pool) = &mut self.pool else { return Ok(OfferedQueries::Returned(groups)) };
-        // These need no commit, which would store all pending entries for each page of an outbox.
+        // These need no commit.
         let mut queries = groups.iter().flat_map(|group| &group.queries);
         if queries.all(|(_, query)| is_for_replica(query)) {
             return Ok(OfferedQueries::Returned(groups));

@@ -1,5 +1,6 @@
 //! The table of scheduled messages and effects, with its indexes.
 
+mod journal;
 mod orders;
 mod pages;
 
@@ -10,6 +11,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use self::journal::ChangedEntries;
 use super::entry::{PendingDue, PendingEntry, PendingState};
 use crate::base::ids::Time;
 
@@ -26,6 +28,7 @@ pub(crate) const MESSAGES_PER_SLOT: usize = 1024;
 pub(crate) struct PendingTable {
     stored: StoredPending,
     index: PendingIndex,
+    changed: ChangedEntries,
 }
 
 /// The part of the table that a snapshot contains.
@@ -84,7 +87,7 @@ impl PendingTable {
         for (id, entry) in &stored.entries {
             index.add(*id, entry);
         }
-        PendingTable { stored, index }
+        PendingTable { stored, index, changed: ChangedEntries::default() }
     }
 
     pub(crate) fn stored(&self) -> &StoredPending {
@@ -100,14 +103,15 @@ impl PendingTable {
         self.stored.entries.get(&id)
     }
 
-    /// The messages in any state.
+    /// The messages that can still run, also after a retry.
     pub(crate) fn messages(&self) -> impl Iterator<Item = &PendingEntry> {
-        self.stored.entries.values().filter(|entry| !entry.is_effect())
+        self.stored.entries.values().filter(|entry| !entry.is_effect() && !entry.has_lost_content())
     }
 
     pub(crate) fn insert(&mut self, id: u64, entry: PendingEntry) {
         self.stored.next_id = self.stored.next_id.max(id + 1);
         self.index.add(id, &entry);
+        self.changed.add(id);
         let replaced = self.stored.entries.insert(id, entry);
         assert!(replaced.is_none(), "no two entries have the same id");
     }
@@ -115,6 +119,7 @@ impl PendingTable {
     pub(crate) fn remove(&mut self, id: u64) -> Option<PendingEntry> {
         let entry = self.stored.entries.remove(&id)?;
         self.index.remove(id, &entry);
+        self.changed.add(id);
         Some(entry)
     }
 
@@ -146,6 +151,7 @@ impl PendingTable {
                 self.index.remove(*id, entry);
                 entry.due = PendingDue::Time(deadline.after(now.since(old)));
                 self.index.add(*id, entry);
+                self.changed.add(*id);
             }
         }
     }

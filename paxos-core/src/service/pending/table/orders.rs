@@ -70,9 +70,10 @@ impl PendingTable {
             return 0;
         }
         let mut count = 0;
-        for entry in self.stored.entries.values_mut().filter(|entry| !entry.is_dead()) {
+        for (id, entry) in self.stored.entries.iter_mut().filter(|(_, entry)| !entry.is_dead()) {
             if let PendingDue::Delivery { since, .. } = &mut entry.due {
                 *since = date;
+                self.changed.add(*id);
                 count += 1;
             }
         }
