@@ -33,7 +33,7 @@ pub(super) fn insert_into(api: &mut Value, actor: &ActorTable, has_named_paths: 
             }
         }
     }
-    let schemas = generator.take_definitions(true);
+    let schemas = with_named_variants(generator.take_definitions(true));
     let taken = api["components"]["schemas"].clone();
     // A service may well have a type `Health`, and so does the node.
     let final_name = |name: &str| match taken.get(name) {
@@ -55,6 +55,30 @@ pub(super) fn insert_into(api: &mut Value, actor: &ActorTable, has_named_paths: 
         complete_schemas(&mut schema, &schemas, &final_name);
         api["components"]["schemas"][final_name(&name)] = schema;
     }
+}
+
+/// Gives each variant with data a schema of its own, such as `PayErrorTooLittle`. Generators of
+/// clients otherwise number these types, and some lose them if the enum contains another one.
+fn with_named_variants(mut schemas: Map<String, Value>) -> Map<String, Value> {
+    for (name, mut schema) in schemas.clone() {
+        let variants = schema.get_mut("oneOf").and_then(Value::as_array_mut);
+        for (index, variant) in variants.into_iter().flatten().enumerate() {
+            let Some(fields) = variant["properties"].as_object() else { continue };
+            let mut own_name = match fields.keys().collect::<Vec<_>>()[..] {
+                [tag] if tag.chars().all(|letter| letter.is_ascii_alphanumeric()) => {
+                    format!("{name}{tag}")
+                }
+                _ => format!("{name}{index}"),
+            };
+            while schemas.contains_key(&own_name) {
+                own_name += "Variant";
+            }
+            let link = json!({ "$ref": format!("#{OWN_SCHEMAS}{own_name}") });
+            schemas.insert(own_name, std::mem::replace(variant, link));
+        }
+        schemas.insert(name, schema);
+    }
+    schemas
 }
 
 fn operation(

@@ -157,6 +157,7 @@ async fn the_description_has_a_type_for_each_argument_result_and_error() {
     );
     assert_eq!(at(&health), "#/components/schemas/HealthOfService");
     assert_eq!(at("/components/schemas/Health/required"), &json!(["status"]));
+    assert_eq!(at("/components/schemas/BookErrorTaken/required"), &json!(["Taken"]));
     let text = api.to_string();
     for reference in text.split(r##""$ref":"#"##).skip(1) {
         at(reference.split('"').next().unwrap());
