@@ -270,7 +270,10 @@ impl Committer {
     }
 
     fn try_commit(&mut self, replica: &mut dyn AnyReplica) -> Result<bool, DatabaseError> {
-        let Some(bytes) = self.folder.commit(replica, &mut self.heads)? else { return Ok(false) };
+        let committed = self
+            .folder
+            .commit(replica, |replica, cluster, path| self.heads.commit(replica, cluster, path));
+        let Some(bytes) = committed? else { return Ok(false) };
         self.committed_next = replica.next();
         self.retry_at = None;
         self.committed = replica.log_bytes().unwrap_or(0);

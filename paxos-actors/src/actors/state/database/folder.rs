@@ -9,7 +9,6 @@ use std::thread;
 use paxos_core::internal::ClusterId;
 use paxos_core::{Configurations, RestoreError, Slot};
 
-use super::heads::HeadWriter;
 use crate::config::start_error::StartError;
 use crate::database::error::reworded;
 use crate::database::{
@@ -161,19 +160,18 @@ impl DatabaseFolder {
         database_of(replica).take_error().map_or(Ok(()), |error| Err(self.failed(error)))
     }
 
-    /// Commits all applied slots, usually without a sync. Returns the size of the applied position,
+    /// Commits all applied slots, without a sync. `write` returns the size of the applied position,
     /// or `None` if the disk has no room for the commit.
     pub(super) fn commit(
         &self,
         replica: &mut dyn AnyReplica,
-        heads: &mut HeadWriter,
+        write: impl FnOnce(&mut dyn AnyReplica, ClusterId, &Path) -> io::Result<Option<u64>>,
     ) -> Result<Option<u64>, DatabaseError> {
         self.check(replica)?;
         let next = replica.next();
         // By default, a commit includes its sync.
         let _pending = self.begin_sync();
-        heads
-            .commit(replica, self.cluster, &self.data.join(LIVE))
+        write(replica, self.cluster, &self.data.join(LIVE))
             .map_err(|error| self.failed_in(&format!("the commit before slot {}", next.0), &error))
     }
 
