@@ -88,7 +88,7 @@ pub trait DiskStateMachine: Send + Sized + 'static {
 
     /// Opens the database in a folder, or creates it if the folder is empty. Also returns the
     /// applied position of its last commit, if it had one. Two folders can be open at once, and a
-    /// closed one can be renamed. Files whose names begin with `paxos-` belong to the node.
+    /// closed one can be renamed. Files named `paxos-*` belong to the node.
     ///
     /// # Errors
     /// If the database cannot be opened, or is damaged. Only a

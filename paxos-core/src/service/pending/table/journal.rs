@@ -14,8 +14,8 @@ use crate::service::pending::entry::PendingEntry;
 pub(super) struct ChangedEntries {
     /// It has no entry with this id or a higher one. `None` if there is no journal.
     end: Option<u64>,
-    /// The lower ids whose entries have changed. So an entry that comes and goes between two
-    /// commits leaves no trace.
+    /// The ids of changed entries below `end`. An entry that is added and removed between two
+    /// commits is never written.
     ids: BTreeSet<u64>,
 }
 
