@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::LazyLock;
 use std::thread;
+use std::time::Duration;
 
 use paxos_tests::processes::binary::{app, program};
 use paxos_tests::processes::cluster::path_text;
@@ -246,7 +247,7 @@ impl Site {
         let mut process = self.spawn(line);
         if manner == "stop" {
             assert!(process.next_line().is_some(), "{line}: {:?}", process.wait());
-            self.search_around(&process);
+            self.search_around(process.id());
             process.signal(Signal::INT);
         }
         let output = self.finish(line, process);
@@ -278,12 +279,18 @@ impl Site {
     }
 
     /// Searches while the process runs, because children and temporary files end with it.
-    fn finish(&mut self, line: &str, mut process: Process) -> CommandOutput {
-        until(line, || {
-            self.search_around(&process);
-            process.has_exited().then_some(())
-        });
-        let output = process.wait();
+    fn finish(&mut self, line: &str, process: Process) -> CommandOutput {
+        let id = process.id();
+        // The time limit of `wait` begins anew with each line. One for the whole process would
+        // fail on a busy machine, where a simulation gets little processor time.
+        let waiting = thread::spawn(|| process.wait());
+        let mut pause = Duration::from_millis(10);
+        while !waiting.is_finished() {
+            self.search_around(id);
+            thread::sleep(pause);
+            pause = (pause * 3 / 2).min(Duration::from_millis(150));
+        }
+        let output = waiting.join().unwrap_or_else(|_| panic!("`{line}` does not end"));
         let mut stdout = output.stdout.clone();
         if let Some((start, _)) = ALLOWED.iter().find(|(start, _)| line.starts_with(start))
             && stdout.contains(PASSWORD)
@@ -296,8 +303,8 @@ impl Site {
         output
     }
 
-    fn search_around(&self, process: &Process) {
-        search_children(process.id());
+    fn search_around(&self, process_id: u32) {
+        search_children(process_id);
         search_readable_files(&self.hosts.path("tmp"));
     }
 
