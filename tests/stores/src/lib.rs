@@ -10,6 +10,7 @@ pub mod map;
 pub mod memory_counters;
 pub mod odd_sql;
 pub mod ready_counters;
+mod reminders;
 pub mod sql_replicas;
 
 use serde::{Deserialize, Serialize};

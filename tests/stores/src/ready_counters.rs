@@ -10,6 +10,7 @@ use paxos_sqlite::{Row, SqlReader, SqlService, SqlTransaction, params};
 
 use crate::ballast::ballast_of;
 use crate::failures::{fail_at, is_edited};
+use crate::reminders::remind;
 
 /// Counters in either store.
 pub struct ReadyCounters;
@@ -35,6 +36,7 @@ impl KvService for ReadyCounters {
         let (name, reply) = changed(command, |name| keys.get_as(name))?;
         if let Ok(value) = reply {
             keys.put_as(&name, &value)?;
+            remind(keys, context)?;
             context.publish(&name, &value);
             fail_at(&name).expect("only its disk can make this store fail");
         }
