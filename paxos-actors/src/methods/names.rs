@@ -10,11 +10,14 @@ use paxos_core::macro_support::schemars::SchemaGenerator;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-/// The methods of one program, with the names within their arguments, results and errors.
+/// The outboxes and methods of one program, with the names within their arguments, results and
+/// errors.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MethodNames {
     commands: BTreeMap<String, MethodParts>,
     queries: BTreeMap<String, MethodParts>,
+    #[serde(default)]
+    outboxes: BTreeSet<String>,
     /// For each type, its fields and variants, with the positions of their types in this list. The
     /// name of a type is not part of the protocol, and neither is a list or an `Option` around it.
     types: Vec<BTreeMap<String, usize>>,
@@ -67,7 +70,8 @@ impl MethodNames {
                 if method.kind == MethodKind::Command { &mut commands } else { &mut queries };
             list.insert(method.name.to_owned(), parts);
         }
-        MethodNames { commands, queries, types: collector.types }
+        let outboxes = actor.outboxes.iter().map(|name| (*name).to_owned()).collect();
+        MethodNames { commands, queries, outboxes, types: collector.types }
     }
 
     /// The first of these names that a later program lacks, with the remedy. That program may lack
@@ -101,7 +105,12 @@ impl MethodNames {
                 }
             }
         }
-        None
+        self.outboxes.difference(&later.outboxes).next().map(|name| {
+            format!(
+                "the outbox `{name}` is gone: keep `Outbox::new(\"{name}\")` and its handler, \
+                 because effects may still wait in it"
+            )
+        })
     }
 
     /// Whether both have the same names.

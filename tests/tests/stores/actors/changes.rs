@@ -374,3 +374,27 @@ fn each_name_of_the_protocol_is_guarded_and_no_name_of_rust() {
     ));
     assert_lost::<without_the_query::Sum>(Some("the query `count` is gone"));
 }
+
+program!(with_an_outbox() {
+    #[outbox]
+    const MAILS: paxos_app::Outbox<u8> = paxos_app::Outbox::new("mails");
+
+    #[query]
+    fn count() {}
+});
+
+program!(with_another_outbox() {
+    #[outbox]
+    const MAILS: paxos_app::Outbox<u8> = paxos_app::Outbox::new("letters");
+
+    #[query]
+    fn count() {}
+});
+
+#[test]
+fn the_name_of_an_outbox_is_guarded() {
+    let earlier = MethodNames::of(with_an_outbox::Sum::ACTOR.unwrap());
+    let later = MethodNames::of(with_another_outbox::Sum::ACTOR.unwrap());
+    assert_eq!(earlier.lost_in(&earlier, &[]), None);
+    assert!(earlier.lost_in(&later, &[]).unwrap().starts_with("the outbox `mails` is gone"));
+}
