@@ -15,6 +15,7 @@ use tokio::task::JoinHandle;
 
 use super::admin::{self, AdminError, ClusterAdmin};
 use super::config::NodeConfig;
+use super::delivery::handlers::OutboxHandlers;
 use super::external_detector::ExternalDetector;
 use super::ordered_watch::{self, ValueWriter, WatchedValue};
 use super::running::RunningNode;
@@ -52,6 +53,7 @@ struct HandleState {
     order: watch::Sender<Order>,
     leadership: WatchedValue<Leadership>,
     outbox_end: WatchedValue<u64>,
+    handlers: OutboxHandlers,
     failure: WatchedValue<Option<Arc<Failure>>>,
 }
 
@@ -75,6 +77,7 @@ pub(super) struct HandleEnds {
     pub(super) order: watch::Receiver<Order>,
     leadership: ValueWriter<Leadership>,
     outbox_end: ValueWriter<u64>,
+    pub(super) handlers: OutboxHandlers,
     /// Invariant: every clone lives until the node has released its ports and files.
     pub(super) failure: ValueWriter<Option<Arc<Failure>>>,
 }
@@ -94,6 +97,7 @@ impl NodeHandle {
             order: ordered,
             leadership: leadership_writer,
             outbox_end: outbox_end_writer,
+            handlers: OutboxHandlers::default(),
             failure: failure_writer,
         };
         let state = HandleState {
@@ -109,6 +113,7 @@ impl NodeHandle {
             order,
             leadership,
             outbox_end,
+            handlers: ends.handlers.clone(),
             failure,
         };
         (NodeHandle { state: Arc::new(state), client: ends.client.clone() }, ends)
@@ -218,6 +223,10 @@ impl NodeHandle {
     /// It changes when the replica of this node has new effects that may be delivered.
     pub(super) fn outbox_end(&self) -> watch::Receiver<u64> {
         self.state.outbox_end.subscribe()
+    }
+
+    pub(super) fn outbox_handlers(&self) -> &OutboxHandlers {
+        &self.state.handlers
     }
 
     /// Starts `task` each time that this node becomes the leader, and cancels it when that

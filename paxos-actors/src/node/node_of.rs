@@ -84,6 +84,10 @@ impl<S: StateMachine> NodeOf<S> {
     /// until an operator retries or discards it. No effect waits for another one that has failed.
     ///
     /// The attempts share one task, so the handler must not block.
+    ///
+    /// # Panics
+    /// If the result of an earlier call for this outbox still exists.
+    #[track_caller]
     pub fn deliver<E, H, F>(
         &self,
         outbox: Outbox<E>,
@@ -96,9 +100,14 @@ impl<S: StateMachine> NodeOf<S> {
     {
         let client = self.handle.client();
         let end = self.handle.outbox_end();
-        during_each_leadership(self.leadership(), move |fence| {
+        let claim = self.handle.outbox_handlers().claim(outbox.name());
+        let deliveries = during_each_leadership(self.leadership(), move |fence| {
             deliver(outbox, handler.clone(), client.clone(), end.clone(), fence)
-        })
+        });
+        async move {
+            deliveries.await;
+            drop(claim);
+        }
     }
 }
 

@@ -344,8 +344,15 @@ async fn watch(ends: &HandleEnds, node: &mut RunningNode) -> Failure {
             leadership.fencing_number = None;
         }
         ends.publish(leadership);
-        let replica = reports.borrow().replica;
-        ends.publish_outbox_end(replica.map_or(0, |replica| replica.pending.outbox_end));
+        let pending = reports.borrow().replica.map(|replica| replica.pending).unwrap_or_default();
+        ends.publish_outbox_end(pending.outbox_end);
+        // A program calls `deliver` after the start of its node, so an earlier warning may be wrong.
+        if leadership.fencing_number.is_some()
+            && pending.effects > 0
+            && let Some(actor) = node.service.actor
+        {
+            ends.handlers.warn_of_missing(actor.outboxes);
+        }
         tokio::select! {
             biased;
             failure = node.failed() => return failure,

@@ -3,6 +3,7 @@
 //! The table in the replica is the only durable state. A new leader begins again with all effects
 //! that are not settled, which is why an effect can arrive more than once.
 
+pub(super) mod handlers;
 mod queue;
 
 use std::error::Error;

@@ -7,7 +7,7 @@ use paxos_net::internal::{order_pending, read_pending};
 use paxos_net::protocol::Refused;
 use paxos_net::{Client, ClientError};
 use paxos_test_stores::agenda::in_memory::{Agenda, calls};
-use paxos_test_stores::agenda::{Delay, on_keys, on_sqlite};
+use paxos_test_stores::agenda::{Delay, MAILS, on_keys, on_sqlite};
 
 use crate::access::nodes::{HttpSender, NODE_TOKEN, Nodes, settled, until};
 
@@ -128,4 +128,14 @@ async fn a_full_table_refuses_new_data_until_an_admin_makes_room() {
     let pending = admin.status(NodeId(1)).await.unwrap().facts.pending.unwrap();
     assert!(pending.effects >= 511 && pending.problems().concat().contains("of 256 MiB"));
     nodes.stop().await;
+}
+
+#[test]
+fn a_second_handler_for_an_outbox_is_refused() {
+    let check = paxos_testkit::cluster::<Agenda>()
+        .client(async |client, _| drop(client.read_index().await))
+        .deliver(MAILS, async |_, _| Err("the receiver is down".into()))
+        .deliver(MAILS, async |_, _| Ok(()));
+    let finding = check.seeds([0]).try_run().unwrap_err().to_string();
+    assert!(finding.contains("the outbox `mails` has a handler already"), "{finding}");
 }
