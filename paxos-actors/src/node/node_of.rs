@@ -86,7 +86,8 @@ impl<S: StateMachine> NodeOf<S> {
     /// The attempts share one task, so the handler must not block.
     ///
     /// # Panics
-    /// If the result of an earlier call for this outbox still exists.
+    /// If the result of an earlier call for this outbox still exists. To replace a handler, abort
+    /// its task, and await that task.
     #[track_caller]
     pub fn deliver<E, H, F>(
         &self,

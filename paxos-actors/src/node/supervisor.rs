@@ -337,6 +337,8 @@ async fn ends_within(limit: Duration, release: impl Future<Output = ()>) -> bool
 async fn watch(ends: &HandleEnds, node: &mut RunningNode) -> Failure {
     let router = node.graph.actors.router.clone();
     let mut reports = router.upkeep.status.subscribe();
+    let outboxes = node.service.actor.map(|actor| actor.outboxes).unwrap_or_default();
+    let mut warnings = std::pin::pin!(ends.handlers.warn_of_missing(outboxes));
     loop {
         let mut leadership = Leadership::of(&reports.borrow_and_update());
         // A cluster that is forming may never open, so the work of its leader must not begin.
@@ -344,20 +346,14 @@ async fn watch(ends: &HandleEnds, node: &mut RunningNode) -> Failure {
             leadership.fencing_number = None;
         }
         ends.publish(leadership);
-        let pending = reports.borrow().replica.map(|replica| replica.pending).unwrap_or_default();
-        ends.publish_outbox_end(pending.outbox_end);
-        // A program calls `deliver` after the start of its node, so an earlier warning may be wrong.
-        if leadership.fencing_number.is_some()
-            && pending.effects > 0
-            && let Some(actor) = node.service.actor
-        {
-            ends.handlers.warn_of_missing(actor.outboxes);
-        }
+        let replica = reports.borrow().replica;
+        ends.publish_outbox_end(replica.map_or(0, |replica| replica.pending.outbox_end));
         tokio::select! {
             biased;
             failure = node.failed() => return failure,
             () = ends.stop_ordered() => return Failure::Stopped,
             _ = reports.changed() => {}
+            () = &mut warnings, if leadership.fencing_number.is_some() => {}
         }
     }
 }

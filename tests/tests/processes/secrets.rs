@@ -283,14 +283,16 @@ impl Site {
         let id = process.id();
         // The time limit of `wait` begins anew with each line. One for the whole process would
         // fail on a busy machine, where a simulation gets little processor time.
-        let waiting = thread::spawn(|| process.wait());
-        let mut pause = Duration::from_millis(10);
-        while !waiting.is_finished() {
-            self.search_around(id);
-            thread::sleep(pause);
-            pause = (pause * 3 / 2).min(Duration::from_millis(150));
-        }
-        let output = waiting.join().unwrap_or_else(|_| panic!("`{line}` does not end"));
+        let output = thread::scope(|scope| {
+            let waiting = scope.spawn(|| process.wait());
+            let mut pause = Duration::from_millis(10);
+            while !waiting.is_finished() {
+                self.search_around(id);
+                thread::sleep(pause);
+                pause = (pause * 3 / 2).min(Duration::from_millis(150));
+            }
+            waiting.join().unwrap_or_else(|_| panic!("`{line}` does not end"))
+        });
         let mut stdout = output.stdout.clone();
         if let Some((start, _)) = ALLOWED.iter().find(|(start, _)| line.starts_with(start))
             && stdout.contains(PASSWORD)
