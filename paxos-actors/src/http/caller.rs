@@ -71,6 +71,7 @@ pub(super) fn mark_if_replayed(response: &mut ServiceResponse) {
 
 /// The query parameter `read`.
 #[derive(Clone, Copy, Debug, Deserialize)]
+#[doc(hidden)]
 pub struct ReadParameter {
     /// The guarantee that the answer must meet. Default: linearizable.
     #[serde(default)]

@@ -76,7 +76,7 @@ pub enum ApplyInput {
     /// The disk has no space for a peer's snapshot of every slot below this one: fetch it again
     /// later.
     FetchLater(Slot),
-    /// The answer to [`SnapshotInput::Hash`].
+    /// The answer to `SnapshotInput::Hash`.
     Hashed {
         /// The first slot that the state has not applied.
         next: Slot,

@@ -15,6 +15,7 @@ const UPTIME_CLOCK: ClockId = ClockId::Monotonic;
 
 /// The time since the machine started. Unlike an `Instant`, it also advances while the machine is
 /// suspended. So a client can use it to tell when a lease has ended.
+#[doc(hidden)]
 pub fn uptime() -> Time {
     let time = clock_gettime(UPTIME_CLOCK);
     Time(time.tv_sec as u64 * 1_000_000 + time.tv_nsec as u64 / 1_000)

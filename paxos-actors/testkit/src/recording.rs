@@ -79,6 +79,7 @@ pub fn compatible<S: StateMachine>(path: impl AsRef<Path>) {
 ///
 /// # Errors
 /// The first difference, or why the file cannot be read.
+#[doc(hidden)]
 pub fn try_compatible<S: StateMachine>(path: impl AsRef<Path>) -> Result<(), Finding> {
     let path = path.as_ref();
     let mut last_commands = Vec::new();

@@ -28,6 +28,7 @@ pub struct KeyLimitsChange {
 /// How full the table of idempotency keys is.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
+#[doc(hidden)]
 pub struct KeyUsage {
     /// Its limits.
     pub limits: KeyLimits,

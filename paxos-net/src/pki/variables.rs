@@ -192,6 +192,7 @@ impl<'a> Variables<'a> {
     }
 
     /// The content of the file that a variable names.
+    #[cfg(feature = "secret")]
     pub(crate) fn file(self, name: &str) -> Result<Option<String>, VariableError> {
         self.read(name, |path| Ok(File::open(path)?))
     }

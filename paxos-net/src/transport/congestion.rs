@@ -23,6 +23,7 @@ const TOLERANCE_BYTES: u64 = 12_000;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 #[non_exhaustive]
+#[doc(hidden)]
 pub enum CongestionControl {
     /// `Cubic`, but it ignores up to 3 % of loss while the round trip shows no queue. Such loss is
     /// not caused by congestion (Fu & Liew, *TCP Veno*, 2003).

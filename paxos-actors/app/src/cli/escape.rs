@@ -9,6 +9,7 @@ const KEPT_BYTES: usize = 1000;
 const STYLES: [&str; 9] = ["0m", "1m", "2m", "3m", "31m", "32m", "33m", "34m", "35m"];
 
 /// Whether a character controls a terminal, breaks a line or changes the direction of text.
+#[doc(hidden)]
 pub fn is_unsafe(c: char) -> bool {
     c.is_control()
         || matches!(c, '\u{61c}' | '\u{200e}' | '\u{200f}')
