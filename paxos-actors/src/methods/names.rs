@@ -107,8 +107,8 @@ impl MethodNames {
         }
         self.outboxes.difference(&later.outboxes).next().map(|name| {
             format!(
-                "the outbox `{name}` is gone: keep its `#[outbox]` with that name, and its handler, \
-                 because effects may still wait in it"
+                "the outbox `{name}` is gone: keep its `#[outbox]` with that name, and its \
+                 handler, because effects may still wait in it"
             )
         })
     }

@@ -15,10 +15,10 @@ const CLAIM_TIME: Duration = Duration::from_secs(5);
 
 /// The handlers of a node. Clones share them.
 #[derive(Clone, Default)]
-pub(in crate::node) struct OutboxHandlers(Arc<Mutex<BTreeSet<&'static str>>>);
+pub(crate) struct OutboxHandlers(Arc<Mutex<BTreeSet<&'static str>>>);
 
 /// The outbox has a handler until this is dropped.
-pub(in crate::node) struct HandlerClaim {
+pub(crate) struct HandlerClaim {
     handlers: OutboxHandlers,
     outbox: &'static str,
 }
@@ -27,7 +27,7 @@ impl OutboxHandlers {
     /// # Panics
     /// If the outbox has a handler. The success of either would remove an effect for both.
     #[track_caller]
-    pub(in crate::node) fn claim(&self, outbox: &'static str) -> HandlerClaim {
+    pub(crate) fn claim(&self, outbox: &'static str) -> HandlerClaim {
         let is_first = self.0.lock().insert(outbox);
         assert!(
             is_first,
@@ -38,14 +38,15 @@ impl OutboxHandlers {
     }
 
     /// Warns of each of these outboxes that gets no handler soon. It never returns.
-    pub(in crate::node) async fn warn_of_missing(&self, outboxes: &[&'static str]) {
+    pub(crate) async fn warn_of_missing(&self, outboxes: &[&'static str]) {
         if !outboxes.is_empty() {
             sleep(CLAIM_TIME).await;
         }
         for outbox in self.missing(outboxes) {
             tracing::warn!(
                 target: LOG_TARGET,
-                outbox, "this outbox has no handler, so its effects will wait: call `deliver` for it"
+                outbox,
+                "this outbox has no handler, so its effects will wait: call `deliver` for it"
             );
         }
         pending().await
