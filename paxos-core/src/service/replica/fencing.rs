@@ -16,7 +16,7 @@ pub(crate) struct FencingNumber {
 }
 
 impl FencingNumber {
-    /// The number of this leadership, if its announcement is the last one that was applied.
+    /// The number of this leadership, if it is the newest one with an applied announcement.
     pub(crate) fn of(self, ballot: Ballot) -> Option<u64> {
         (self.owner == Some(ballot)).then_some(self.number)
     }
@@ -25,8 +25,12 @@ impl FencingNumber {
     ///
     /// Earlier versions used the slot. But no node can notice that all disks have gone back to an
     /// earlier state, and slots then repeat. The date continues to rise.
+    ///
+    /// The announcement of a replaced leader can be chosen after that of its successor. It gets no
+    /// number: the successor would lose its own, and never begin its work.
     pub(super) fn on_announcement(&mut self, by: Ballot, slot: Slot, date: Option<Duration>) {
-        if self.owner.replace(by) != Some(by) {
+        if self.owner < Some(by) {
+            self.owner = Some(by);
             let of_date = date.and_then(Context::number_of_date).unwrap_or(0);
             self.number = self.number.saturating_add(1).max(slot.0).max(of_date);
         }
@@ -35,5 +39,24 @@ impl FencingNumber {
     /// The ballots of a restored cluster begin again, and its numbers continue.
     pub(super) fn forget_owner(&mut self) {
         self.owner = None;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::ids::NodeId;
+
+    #[test]
+    fn a_late_announcement_of_a_replaced_leader_gets_no_number() {
+        let [old, new] = [9, 10].map(|round| Ballot { round, node: NodeId(1), incarnation: 1 });
+        let mut fencing = FencingNumber::default();
+        fencing.on_announcement(new, Slot(5), None);
+        fencing.on_announcement(old, Slot(6), None);
+        assert_eq!([fencing.of(old), fencing.of(new)], [None, Some(5)]);
+
+        fencing.forget_owner();
+        fencing.on_announcement(old, Slot(7), None);
+        assert_eq!(fencing.of(old), Some(7), "the ballots of a restored cluster begin again");
     }
 }
