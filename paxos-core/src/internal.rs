@@ -37,7 +37,7 @@ pub use crate::legacy::keyed_replies::KeyedReplies;
 pub use crate::legacy::migrated::{MigratedBatch, MigratedOperation, command_hash};
 pub use crate::protocol::announcement::{Announcement, ServiceTypes};
 pub use crate::protocol::comparison::{KeepProgress, LiveDigest, OpenDifference};
-pub use crate::protocol::digests::{LogDigest, StateDigest, states_agree};
+pub use crate::protocol::digests::{LogDigest, StateDigest};
 pub use crate::protocol::drops::{CommandPlace, DropEntry, DropMessage, SlotHold};
 pub use crate::protocol::effect::{ElectionPhase, MembershipStatus, Refusal};
 pub use crate::protocol::entry::{BatchContent, ClusterEntry};

@@ -62,6 +62,8 @@ struct Index {
     fixed_bytes: Option<u64>,
     state_bytes: u64,
     needed_bytes: u64,
+    /// The space that the state has not needed at the last review; 0 before the first one.
+    spare_bytes: u64,
     /// `None` if memory has the whole untrimmed log.
     slots: Option<SlotIndex>,
 }
@@ -154,6 +156,11 @@ impl RetainedLog {
         self.0.lock().fixed_bytes = Some(bytes);
     }
 
+    /// By how many bytes the log could grow after its last trim.
+    pub(crate) fn spare_bytes(&self) -> u64 {
+        self.0.lock().spare_bytes
+    }
+
     pub(crate) fn has_hold(&self, reader: LogReaderId) -> bool {
         self.0.lock().holds.contains_key(&reader)
     }
@@ -221,7 +228,8 @@ impl RetainedLog {
             None => held.fold(index.first_within(index.state_bytes / 2), Slot::min),
         };
         let space = free_bytes.map_or(0, |free| free.saturating_add(index.backlog(Slot(0))));
-        let mut room = space.saturating_sub(index.needed_bytes) / 2;
+        index.spare_bytes = space.saturating_sub(index.needed_bytes);
+        let mut room = index.spare_bytes / 2;
         if index.holds.keys().any(|reader| matches!(reader, LogReaderId::Peer(_))) {
             room = room.max(TRANSFER_BYTES_MIN.min(space / 8));
         }

@@ -14,7 +14,6 @@ use tokio::time::Instant;
 pub(crate) struct SnapshotStatus {
     is_creating: AtomicBool,
     is_saving: AtomicBool,
-    differs_from_live: AtomicBool,
     newest: Mutex<NewestSnapshot>,
 }
 
@@ -87,16 +86,6 @@ impl SnapshotStatus {
     /// Whether a snapshot is being written. A log without space then leaves the rest to it.
     pub(crate) fn is_saving(&self) -> bool {
         self.is_saving.load(Ordering::Relaxed)
-    }
-
-    pub(crate) fn on_difference_from_live(&self) {
-        self.differs_from_live.store(true, Ordering::Relaxed);
-        self.newest.lock().needs_repair = true;
-    }
-
-    /// Whether a comparison has shown that a replay does not lead to the live state.
-    pub(crate) fn differs_from_live(&self) -> bool {
-        self.differs_from_live.load(Ordering::Relaxed)
     }
 
     pub(crate) fn on_stored(&self) {

@@ -47,11 +47,6 @@ impl StateDigest {
     }
 }
 
-/// Whether two states are equal, except perhaps for the order of a map or a `HashSet`.
-pub fn states_agree(one: StateDigest, other: StateDigest) -> bool {
-    one.bytes == other.bytes || (one.content.is_some() && one.content == other.content)
-}
-
 /// The report of a [`DivergenceCheck`](crate::upkeep::divergence::DivergenceCheck) for its peers.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Digests {

@@ -4,8 +4,9 @@
 //! neither the state that serves clients nor a copy of it, so another thread can make it while the
 //! replica continues to apply commands. This also proves that the previous snapshot is readable.
 //!
-//! Such a snapshot shows nothing about the live state, so some snapshots are encoded from that:
-//! see [`SnapshotSchedule::encodes_live_state`].
+//! But it applies every command a second time, and shows nothing about the live state. So a
+//! follower [encodes its live state](SnapshotSchedule::encodes_live_state) in its turn, and
+//! [skips](SnapshotSchedule::skip_round) the other rounds.
 
 use crate::base::ids::Slot;
 use crate::cluster::membership::Configurations;
@@ -18,11 +19,27 @@ const SLOT_BYTES: u64 = 16;
 /// A state with at most this many bytes is usually encoded in less than 1 ms.
 const SMALL_BYTES: u64 = 256 << 10;
 
-/// The place of a node among the followers that store the state.
+/// No node skips a round with a multiple of this number. A replica that differs may have a shorter
+/// interval than its peers, and its own turns would then never share a slot with theirs.
+const COMMON_ROUNDS: u64 = 16;
+
+/// A node skips rounds only if its disk has room for this many intervals of further log.
+const SPARE_INTERVALS: u64 = 8;
+
+/// The rounds in which a follower encodes a large state. With two groups that alternate, the
+/// followers do not all pause at once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Turn {
-    pub(crate) place: u64,
-    pub(crate) followers: u64,
+pub enum Turn {
+    /// The rounds with an even number.
+    Even,
+    /// The other rounds.
+    Odd,
+}
+
+impl Turn {
+    pub(crate) fn of(number: u64) -> Self {
+        if number.is_multiple_of(2) { Turn::Even } else { Turn::Odd }
+    }
 }
 
 /// The bytes that a value counts towards the next snapshot.
@@ -51,8 +68,9 @@ pub struct SnapshotSchedule {
     regular: usize,
     /// The part of `bytes` up to that slot.
     regular_bytes: u64,
-    /// How many intervals the log had passed at that slot, until the next snapshot is irregular.
-    round: Option<u64>,
+    /// The multiple of the interval that the log has passed at that slot, in bytes. It stays until
+    /// the next snapshot is irregular.
+    passed: Option<u64>,
     /// Whether a snapshot of unknown size has replaced the state since the last own one.
     is_restored: bool,
     small_bytes: Option<u64>,
@@ -76,7 +94,7 @@ impl SnapshotSchedule {
             is_aligned: false,
             regular: 0,
             regular_bytes: 0,
-            round: None,
+            passed: None,
             is_restored: false,
             small_bytes: Some(SMALL_BYTES),
             new_memory: 0,
@@ -110,12 +128,44 @@ impl SnapshotSchedule {
     pub fn align(&mut self, log_bytes: Option<u64>) {
         let (Some(after), Some((_, value))) = (log_bytes, self.values.last()) else { return };
         self.is_aligned = true;
-        let interval = self.every_bytes << (self.newest_bytes / self.every_bytes).max(1).ilog2();
+        let interval = self.interval();
         if after / interval > after.saturating_sub(bytes_of(value)) / interval {
             self.regular = self.values.len();
             self.regular_bytes = self.bytes;
-            self.round = Some(after / interval);
+            self.passed = Some(after - after % interval);
         }
+    }
+
+    /// Gives up a regular snapshot of a large state that this node need not make. Call it before
+    /// [`due`](Self::due), with the bytes by which the log may still grow. The values stay for the
+    /// next snapshot, because the node may lead by then.
+    ///
+    /// A round of a large state has at least twice `every_bytes`. A follower makes a snapshot in
+    /// every second round, and any other node in each.
+    pub fn skip_round(&mut self, turn: Option<Turn>, spare_bytes: u64) {
+        let Some(passed) = self.passed else { return };
+        if self.regular == 0 || self.wanted || self.has_small_state() {
+            return;
+        }
+        let round_bytes = self.round_bytes();
+        let round = passed / round_bytes;
+        let is_own_round = passed.is_multiple_of(round_bytes)
+            && (round.is_multiple_of(COMMON_ROUNDS)
+                || turn.is_none_or(|turn| turn == Turn::of(round)));
+        // Otherwise, each change of the leader could move a node into the group that skips next.
+        let is_overdue = self.regular_bytes + self.interval() / 2 >= round_bytes.saturating_mul(2);
+        if !is_own_round && !is_overdue && spare_bytes / SPARE_INTERVALS >= round_bytes {
+            self.regular = 0;
+        }
+    }
+
+    fn interval(&self) -> u64 {
+        self.every_bytes << (self.newest_bytes / self.every_bytes).max(1).ilog2()
+    }
+
+    /// The length of a round of a large state.
+    fn round_bytes(&self) -> u64 {
+        self.interval().max(self.every_bytes.saturating_mul(2))
     }
 
     /// Requests a snapshot of all values so far, unless there are no new ones.
@@ -129,7 +179,7 @@ impl SnapshotSchedule {
     }
 
     /// Whether [`due`](Self::due) would return values.
-    pub(crate) fn is_due(&self) -> bool {
+    pub fn is_due(&self) -> bool {
         let is_full = !self.is_aligned && self.bytes >= self.every_bytes.max(self.newest_bytes);
         !self.making && (self.wanted || is_full || self.regular > 0)
     }
@@ -141,7 +191,7 @@ impl SnapshotSchedule {
         }
         let later = match std::mem::take(&mut self.regular) {
             0 => {
-                self.round = None;
+                self.passed = None;
                 Vec::new()
             }
             count => self.values.split_off(count),
@@ -174,8 +224,12 @@ impl SnapshotSchedule {
     /// state, the followers take turns, and all of them do it for an irregular snapshot. No command
     /// waits for a follower.
     pub fn encodes_live_state(&self, turn: Option<Turn>) -> bool {
-        let has_turn =
-            |turn: Turn| self.round.is_none_or(|round| round % turn.followers == turn.place);
+        let round_bytes = self.round_bytes();
+        let has_turn = |turn| {
+            self.passed.is_none_or(|passed| {
+                passed.is_multiple_of(round_bytes) && turn == Turn::of(passed / round_bytes)
+            })
+        };
         self.has_small_state() || turn.is_some_and(has_turn)
     }
 
@@ -287,6 +341,55 @@ mod tests {
         schedule.restored();
         add(&mut schedule, 9);
         assert_eq!(due(&mut schedule), None);
+    }
+
+    /// The slots of the snapshots of a large state among slots 1 to `last`, and which are live.
+    /// Each slot fills `every_bytes`.
+    fn snapshots(
+        last: u64,
+        spare_bytes: u64,
+        turn_at: impl Fn(u64) -> Option<Turn>,
+    ) -> Vec<(u64, bool)> {
+        let mut schedule = SnapshotSchedule::new(SLOT_BYTES, 1).with_small_state(Some(0));
+        let mut made = Vec::new();
+        for slot in 1..=last {
+            schedule.add(Slot(slot), &Value::Noop, &genesis());
+            schedule.align(Some(slot * SLOT_BYTES));
+            schedule.skip_round(turn_at(slot), spare_bytes);
+            if let Some(values) = due(&mut schedule) {
+                let first = made.last().map_or(1, |(earlier, _)| earlier + 1);
+                assert_eq!(values, Vec::from_iter(first..=slot), "a skipped round loses no value");
+                made.push((slot, schedule.encodes_live_state(turn_at(slot))));
+                schedule.on_stored(1);
+            }
+        }
+        made
+    }
+
+    #[test]
+    fn followers_take_turns_and_the_leader_replays_in_every_round() {
+        let of = |turn| snapshots(8, u64::MAX, |_| turn);
+        assert_eq!(of(Some(Turn::Even)), [(4, true), (8, true)]);
+        assert_eq!(of(Some(Turn::Odd)), [(2, true), (6, true)]);
+        assert_eq!(of(None), [(2, false), (4, false), (6, false), (8, false)]);
+    }
+
+    #[test]
+    fn both_groups_share_some_rounds() {
+        let odd = snapshots(2 * COMMON_ROUNDS, u64::MAX, |_| Some(Turn::Odd));
+        assert_eq!(odd.last(), Some(&(2 * COMMON_ROUNDS, false)));
+    }
+
+    #[test]
+    fn a_node_with_little_space_skips_nothing() {
+        let made = snapshots(4, SPARE_INTERVALS * SLOT_BYTES, |_| Some(Turn::Even));
+        assert_eq!(made, [(1, false), (2, false), (3, false), (4, true)]);
+    }
+
+    #[test]
+    fn a_node_that_always_changes_to_the_skipping_group_still_makes_snapshots() {
+        let made = snapshots(8, u64::MAX, |slot| Some(Turn::of(slot / 2 + 1)));
+        assert_eq!(made, [(4, false), (8, false)]);
     }
 
     #[test]

@@ -496,11 +496,14 @@ impl Upkeep {
     }
 
     fn find_turn(&mut self) {
-        let replicas = self.members.configurations.newest().1.replicas();
+        let membership = &self.members.configurations.newest().1;
         self.status.turn = self.status.leader.and_then(|leader| {
-            let followers: Vec<_> = replicas.filter(|node| *node != leader.node).collect();
+            let mut followers: Vec<_> =
+                membership.replicas().filter(|node| *node != leader.node).collect();
+            // The voters come first, so that only half of them pause at a time.
+            followers.sort_by_key(|node| !membership.candidates().any(|voter| voter == *node));
             let place = followers.iter().position(|node| *node == self.options.me)?;
-            Some(Turn { place: place as u64, followers: followers.len() as u64 })
+            Some(Turn::of(place as u64))
         });
     }
 

@@ -43,7 +43,7 @@ pub struct UpkeepStatus {
     pub replica: Option<ReplicaSummary>,
     /// `None` on a witness.
     pub keys: Option<KeyUsage>,
-    /// The place of this node among the followers with a state; `None` if it is not one of them.
+    /// The group of this node among the followers with a state; `None` if it is not one of them.
     pub turn: Option<Turn>,
     /// Whether a call into the service does not return.
     pub is_blocked: bool,

@@ -6,16 +6,15 @@
 //! decodes the new file.
 
 use std::io::{self, Write};
-use std::sync::mpsc::Receiver;
 
 use bytes::Bytes;
-use paxos_core::internal::{ComparisonInput, Manifest, StateDigest, UpkeepInput, states_agree};
+use paxos_core::internal::{ComparisonInput, Manifest, StateDigest, UpkeepInput};
 use paxos_core::{RestoreError, Slot, Value};
 
 use super::{LOG_TARGET, SnapshotStore};
 use crate::log::{SnapshotError, Snapshots, StateFile};
 use crate::runtime::failure::Failure;
-use crate::runtime::messages::{ApplyInput, SnapshotRequest};
+use crate::runtime::messages::ApplyInput;
 use crate::runtime::service::BoxedReplica;
 use crate::runtime::service::pipe::PipeReader;
 use crate::runtime::stuck_call::SERVICE_REASON;
@@ -24,8 +23,6 @@ use crate::runtime::stuck_call::SERVICE_REASON;
 pub(crate) enum LiveState {
     /// The store applies the values to the previous snapshot.
     Unused,
-    /// The same, and it compares the result with the live state, which is hashed meanwhile.
-    Hashed(Receiver<StateDigest>),
     Encoded {
         end: Slot,
         state: Bytes,
@@ -35,6 +32,8 @@ pub(crate) enum LiveState {
         end: Slot,
         bytes: u64,
         from: PipeReader,
+        /// Whether the store replays the values instead if the encoding ends early.
+        may_replay: bool,
     },
 }
 
@@ -52,15 +51,6 @@ enum DraftError {
     Unreadable(#[from] RestoreError),
     #[error(transparent)]
     File(#[from] SnapshotError),
-    #[error("the replayed state differs from the live one")]
-    DiffersFromLive,
-}
-
-impl LiveState {
-    /// Waits for the hash, if there is one. Frees an encoding, and closes a pipe.
-    fn into_digest(self) -> Option<StateDigest> {
-        if let LiveState::Hashed(digest) = self { digest.recv().ok() } else { None }
-    }
 }
 
 impl SnapshotStore {
@@ -86,7 +76,7 @@ impl SnapshotStore {
     ) -> Result<(), Failure> {
         let end = match live {
             LiveState::Encoded { end, .. } | LiveState::Piped { end, .. } => Some(end),
-            LiveState::Unused | LiveState::Hashed(_) => values.last().map(|(last, _)| last.next()),
+            LiveState::Unused => values.last().map(|(last, _)| last.next()),
         };
         // Meanwhile, a newer snapshot was fetched from a peer.
         if end.is_some_and(|end| self.is_covered(end)) {
@@ -98,10 +88,10 @@ impl SnapshotStore {
             self.keep_newest();
             return Ok(());
         };
-        let is_live = matches!(live, LiveState::Encoded { .. } | LiveState::Piped { .. });
-        let live_digest = live.into_digest();
-        let stored = match written.and_then(|manifest| self.verify_and_store(manifest, live_digest))
-        {
+        let is_live = !matches!(live, LiveState::Unused);
+        // An encoding must not stay in memory beside the decoded file, and a pipe must close.
+        drop(live);
+        let stored = match written.and_then(|manifest| self.verify_and_store(manifest)) {
             Ok(stored) => stored,
             Err(error) => return self.abandon(end, bytes, values, error),
         };
@@ -133,7 +123,7 @@ impl SnapshotStore {
         live: &mut LiveState,
     ) -> Result<Option<Draft>, Failure> {
         let draft = match live {
-            LiveState::Unused | LiveState::Hashed(_) => {
+            LiveState::Unused => {
                 let mut replica = match self.previous() {
                     Err(Failure::Snapshot(SnapshotError::Damaged { path, .. })) => {
                         self.chunk_sender().request_repair(&path);
@@ -150,8 +140,15 @@ impl SnapshotStore {
             LiveState::Encoded { end, state } => {
                 self.write(*end, state.len() as u64, &mut |to| to.write_all(state))
             }
-            LiveState::Piped { end, bytes, from } => {
-                self.write(*end, *bytes, &mut |to| io::copy(&mut *from, to).map(drop))
+            LiveState::Piped { end, bytes, from, may_replay } => {
+                let draft = self.write(*end, *bytes, &mut |to| io::copy(&mut *from, to).map(drop));
+                if *may_replay && matches!(draft.written, Err(DraftError::Unreadable(_))) {
+                    tracing::info!(target: LOG_TARGET, "the disk is slow, replaying the log");
+                    *live = LiveState::Unused;
+                    self.files().remove_unfinished()?;
+                    return self.draft(values, live);
+                }
+                draft
             }
         };
         Ok(Some(draft))
@@ -195,17 +192,10 @@ impl SnapshotStore {
         Draft { end, bytes, written }
     }
 
-    fn verify_and_store(
-        &self,
-        manifest: Manifest,
-        live: Option<StateDigest>,
-    ) -> Result<StateDigest, DraftError> {
+    fn verify_and_store(&self, manifest: Manifest) -> Result<StateDigest, DraftError> {
         let digest = StateFile::unfinished(&self.snapshots, &manifest)?
             .decode(self.service.read_snapshot, self.service.restore_verified)??
             .state_digest();
-        if live.is_some_and(|live| !states_agree(live, digest)) {
-            return Err(DraftError::DiffersFromLive);
-        }
         self.files().store_unfinished(manifest)?;
         self.router.snapshots.set_saving(false);
         Ok(digest)
@@ -226,14 +216,6 @@ impl SnapshotStore {
                 self.router.upkeep.send(UpkeepInput::UnreadableSnapshot(Some(alarm)));
                 self.unsaved = values;
                 // The next attempt is due at the same point as after a success.
-                ApplyInput::SnapshotSaved(bytes)
-            }
-            // No alarm yet: a type may change when it is decoded, for example by sorting itself.
-            DraftError::DiffersFromLive => {
-                tracing::info!(target: LOG_TARGET, %end, "{error}, saving the live state");
-                self.router.snapshots.on_difference_from_live();
-                self.kind.on_request(SnapshotRequest::Take);
-                self.unsaved = values;
                 ApplyInput::SnapshotSaved(bytes)
             }
             DraftError::File(SnapshotError::Damaged { reason, .. }) => {

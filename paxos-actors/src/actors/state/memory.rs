@@ -16,11 +16,14 @@ use crate::log::Snapshots;
 use crate::runtime::failure::Failure;
 use crate::runtime::messages::{ApplyInput, SnapshotInput, SnapshotRequest};
 use crate::runtime::router::{STACK_BYTES, SharedRouter};
-use crate::runtime::service::pipe::pipe;
+use crate::runtime::service::pipe::{ImpatientWriter, pipe};
 use crate::runtime::service::{AnyReplica, ApplyError, BoxedReplica};
 
 /// A state with a longer encoding is large: a further copy of it would matter.
 const LARGE_BYTES: u64 = 8 << 20;
+
+/// A live state of up to this size is encoded into memory, so that no replica waits for a disk.
+const BUFFERED_BYTES_MAX: u64 = 64 << 20;
 
 /// It has no state of its own, so the apply actor and the snapshot store each get a copy.
 #[derive(Clone)]
@@ -87,32 +90,35 @@ impl MemoryStore {
         hashed.recv().ok()?.filter(|_| is_complete)
     }
 
-    /// Begins a snapshot of the live state.
-    ///
-    /// A large state is only hashed, so that the replica does not wait for the disk. With
-    /// `replaces_file`, the previous snapshot does not lead to this state, and the replica waits.
-    fn save_live(&self, replica: &dyn AnyReplica, values: Vec<(Slot, Value)>, replaces_file: bool) {
+    /// Begins a snapshot of the live state. With `may_replay`, the previous snapshot leads to this
+    /// state too, and the replica does not wait for a slow disk.
+    fn save_live(&self, replica: &dyn AnyReplica, values: Vec<(Slot, Value)>, may_replay: bool) {
         let end = replica.next();
+        let encoder = replica.snapshot_encoder();
         if let Some(jobs) = &self.jobs
-            && let Some(encoder) = replica.snapshot_encoder()
-            && encoder.bytes() > LARGE_BYTES
+            && let Some(encoder) = &encoder
+            && encoder.bytes() > BUFFERED_BYTES_MAX
         {
-            let create =
-                |live| jobs.do_send(StoreJob(Box::new(|store| store.create(values, live))));
-            if replaces_file {
-                let (mut to, from) = pipe();
-                create(LiveState::Piped { end, bytes: encoder.bytes(), from });
-                // The store notices an incomplete state, and handles its own errors.
-                encoder.write(&mut to).ok();
+            let (mut to, from) = pipe();
+            let live = LiveState::Piped { end, bytes: encoder.bytes(), from, may_replay };
+            jobs.do_send(StoreJob(Box::new(|store| store.create(values, live))));
+            // The store notices an incomplete state, and handles its own errors.
+            if may_replay {
+                encoder.write(&mut ImpatientWriter::new(to)).ok();
             } else {
-                let (to, from) = sync_channel(1);
-                create(LiveState::Hashed(from));
-                to.send(replica.state_digest()).ok();
+                encoder.write(&mut to).ok();
             }
             return;
         }
         // The snapshot store raises the alarm for a state without a complete encoding.
-        let state = replica.verify_encoding().ok().map(|()| (end, replica.snapshot()));
+        let state = match encoder {
+            Some(encoder) => {
+                let mut state = Vec::with_capacity(encoder.bytes() as usize);
+                encoder.write(&mut state).ok().map(|()| state.into())
+            }
+            None => replica.verify_encoding().ok().map(|()| replica.snapshot()),
+        };
+        let state = state.map(|state| (end, state));
         self.router.send_to_snapshot_store(SnapshotInput::Create { values, state });
     }
 }
@@ -129,28 +135,31 @@ impl StateStore for MemoryStore {
         replica: &mut dyn AnyReplica,
         schedule: &mut SnapshotSchedule,
     ) -> Result<(), ApplyError> {
-        let Some(mut values) = schedule.due() else { return Ok(()) };
+        if !schedule.is_due() {
+            return Ok(());
+        }
         let upkeep = self.router.upkeep.status();
         let turn = upkeep.turn;
         // A replay may not reproduce a disputed state, which a backup or a peer must get.
         let is_disputed = upkeep.comparison.is_disputed();
         drop(upkeep);
+        let needs_live_state = self.router.snapshots.needs_repair() || is_disputed;
+        if !needs_live_state {
+            schedule.skip_round(turn, self.router.chosen_log.retained.spare_bytes());
+        }
+        let Some(mut values) = schedule.due() else { return Ok(()) };
         // Under load, the replica may have passed the slot of every regular snapshot.
         if is_disputed {
             values.extend(schedule.take_later());
         }
         let is_current = values.last().is_none_or(|(last, _)| last.next() == replica.next());
-        let snapshots = &self.router.snapshots;
-        let needs_live_state = snapshots.needs_repair() || is_disputed;
-        // A difference stays visible only if later snapshots build on the live state.
-        let replaces_file = needs_live_state || snapshots.differs_from_live();
         let uses_live_state = is_current && (schedule.encodes_live_state(turn) || needs_live_state);
         if !uses_live_state {
             self.router.send_to_snapshot_store(SnapshotInput::Create { values, state: None });
         } else if schedule.has_small_state() {
-            self.save_live(replica, values, replaces_file);
+            self.save_live(replica, values, !needs_live_state);
         } else {
-            self.pause_for(|| self.save_live(replica, values, replaces_file));
+            self.pause_for(|| self.save_live(replica, values, !needs_live_state));
         }
         Ok(())
     }

@@ -326,8 +326,8 @@ async fn a_large_live_state_that_differs_from_its_snapshots_raises_an_alarm() {
 }
 
 #[actix_rt::test]
-async fn a_live_state_that_is_only_hashed_raises_that_alarm_too() {
-    assert_live_difference_raises_an_alarm(9 << 20).await;
+async fn a_streamed_live_state_raises_that_alarm_too() {
+    assert_live_difference_raises_an_alarm(65 << 20).await;
 }
 
 /// Sorts its texts when it is decoded.
@@ -358,7 +358,7 @@ impl StateMachine for SortedTexts {
 }
 
 #[actix_rt::test]
-async fn a_hashed_state_that_changes_when_it_is_decoded_raises_no_alarm() {
+async fn a_large_state_that_changes_when_it_is_decoded_raises_no_alarm() {
     let cluster = Cluster::started::<SortedTexts>(3).await;
     for length in [9 << 20, 2, 1] {
         cluster.run::<SortedTexts>(1, length).await;

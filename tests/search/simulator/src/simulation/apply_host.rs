@@ -215,6 +215,7 @@ impl StateStore for SimulatedHost<'_> {
         if let Some((slot, value)) = self.new_slot.take() {
             self.bug.on_scheduled(schedule, replica, slot, &value);
         }
+        schedule.skip_round(self.upkeep.turn, u64::MAX);
         // A starting node begins no snapshot.
         if self.forks.is_some()
             && let Some(values) = schedule.due()
