@@ -15,8 +15,8 @@ impl Client {
     /// busy. Without a limit, they wait until their timeout. A limit of 0 counts as 1.
     ///
     /// Use it if calls arrive whether or not earlier ones have ended, as in a server. With
-    /// [`sessions_max`](super::ClientConfig::sessions_max) as the limit, no call waits for a
-    /// session.
+    /// [`sessions_max`](super::ClientConfig::sessions_max) as the limit, calls wait in the client
+    /// only if they or their results are large.
     #[must_use]
     pub fn with_call_limit(self, calls: usize) -> Self {
         let permits = Semaphore::new(calls.clamp(1, Semaphore::MAX_PERMITS));

@@ -8,7 +8,6 @@ use std::collections::BTreeSet;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -94,7 +93,7 @@ impl Client {
 
     /// Begins an attempt, unless the call has to wait for a window, a connection or a permit.
     fn send_at_once(&self, call: &Call, deadline: Instant) -> Option<Attempt> {
-        if self.inner.windows.of(call).is_some() || self.inner.closed.load(Ordering::Relaxed) {
+        if self.inner.windows.of(call).is_some() || self.inner.is_closed() {
             return None;
         }
         let began = Some(Instant::now()).filter(|now| *now < deadline)?;
@@ -150,7 +149,7 @@ impl Client {
         let moment = || CallMoment {
             now: Instant::now(),
             limit: limit(),
-            is_closed: self.inner.closed.load(Ordering::Relaxed),
+            is_closed: self.inner.is_closed(),
         };
         let mut attempts = Attempts::default();
         let mut retries = Retries::new(call, self.ends_when_busy(call));

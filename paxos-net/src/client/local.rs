@@ -22,9 +22,6 @@ use crate::wire::protocol::{ClientRequest, ClientResponse, ClientWelcome, VERSIO
 /// wait.
 const REQUESTS_MAX: u64 = 8192;
 
-/// Maximum number of commands in flight that have no idempotency key, for one identity.
-const SESSIONS_MAX: usize = 1024;
-
 /// A node in this process, as a client with a given identity sees it.
 #[derive(Clone)]
 pub struct LocalNode {
@@ -54,7 +51,7 @@ impl Client {
         match &self.inner.nodes.dialer().local {
             Some(local) => {
                 let local = LocalNode { identity: identity.into(), ..local.clone() };
-                self.as_local(local, SESSIONS_MAX)
+                self.as_local(local)
             }
             None => self.clone(),
         }

@@ -25,6 +25,7 @@ pub(crate) mod peer_access;
 mod pool;
 pub(crate) mod read;
 mod renewal;
+mod result_limit;
 pub(crate) mod retries;
 mod sessions;
 pub(crate) mod setting;
@@ -68,8 +69,9 @@ use self::inquiry::Sightings;
 pub use self::local::LocalNode;
 use self::nodes::Nodes;
 pub use self::read::{Read, ReadSource};
+use self::result_limit::ResultLimit;
 use self::retries::FailedCall;
-use self::sessions::{Session, SessionPermit, SessionPool};
+use self::sessions::{SessionPool, UsedSession};
 use self::type_check::ClientTypes;
 use self::window::Windows;
 use self::wire::{Dialer, Wire};
@@ -85,6 +87,8 @@ const UNCONFIRMED_SESSIONS_MAX: usize = 2;
 const SEND_TIME: Duration = Duration::from_millis(2);
 /// Time for the transport to send its last packets.
 const LAST_PACKETS_TIMEOUT: Duration = Duration::from_millis(10);
+/// The default of [`ClientConfig::sessions_max`].
+const SESSIONS_MAX: usize = 1024;
 /// The upper limit of [`Client::with_timeout`]: 100 years.
 const TIMEOUT_MAX: Duration = Duration::from_hours(100 * 365 * 24);
 
@@ -110,7 +114,8 @@ pub struct ClientConfig {
     pub patience: Duration,
     /// The encoding of messages.
     pub codec: Codec,
-    /// Maximum number of sessions, and therefore of commands in flight.
+    /// Maximum number of sessions, and therefore of commands in flight. Of those that have been
+    /// idle for some seconds, the client keeps 64.
     pub sessions_max: usize,
     /// Number of connections to the preferred node. After a second, the client also has one to
     /// another node, unless `via` is set.
@@ -129,7 +134,8 @@ impl ClientConfig {
     #[doc(hidden)]
     pub const TIMEOUT_ROUND_TRIPS: u32 = 20;
 
-    /// The defaults: 5 s per call, 60 ms of patience, 64 sessions, one connection, binary messages.
+    /// The defaults: 5 s per call, 60 ms of patience, 1,024 sessions, one connection, binary
+    /// messages.
     pub fn new(
         cluster: ClusterId,
         nodes: BTreeMap<NodeId, String>,
@@ -144,7 +150,7 @@ impl ClientConfig {
             timeout: Self::TIMEOUT,
             patience: Self::PATIENCE,
             codec: Codec::default(),
-            sessions_max: 64,
+            sessions_max: SESSIONS_MAX,
             connections: 1,
         }
     }
@@ -172,6 +178,7 @@ struct Inner {
     service: String,
     nodes: Arc<Nodes>,
     sessions: SessionPool,
+    in_flight: InFlight,
     windows: Windows,
     sightings: Arc<Sightings>,
     /// The connection of a snapshot download, between two chunks.
@@ -182,7 +189,28 @@ struct Inner {
     closed: Arc<AtomicBool>,
 }
 
+/// The limits of each kind of call, so that large answers do not delay small commands.
+struct InFlight {
+    in_sessions: ResultLimit,
+    with_keys: ResultLimit,
+    queries: ResultLimit,
+}
+
+impl InFlight {
+    fn new(sessions_max: usize, connections: usize) -> Self {
+        InFlight {
+            in_sessions: ResultLimit::new(sessions_max, connections),
+            with_keys: ResultLimit::new(usize::MAX, connections),
+            queries: ResultLimit::new(usize::MAX, connections),
+        }
+    }
+}
+
 impl Inner {
+    fn is_closed(&self) -> bool {
+        self.closed.load(Ordering::Relaxed)
+    }
+
     fn set_credentials(&self, credentials: &Credentials) -> Result<(), ClientError> {
         let dialer = self.nodes.dialer();
         let config = tls_config(credentials, dialer.codec, &dialer.network.entropy)
@@ -272,11 +300,11 @@ impl Client {
             changed: Arc::default(),
         };
         let nodes = Nodes::new(dialer, config.nodes, via, config.connections);
-        let sessions = SessionPool::new(config.sessions_max);
         let inner = Inner {
             service: config.service,
             nodes,
-            sessions,
+            sessions: SessionPool::default(),
+            in_flight: InFlight::new(config.sessions_max, config.connections),
             windows: Windows::new(config.connections),
             sightings: Arc::default(),
             download: Mutex::default(),
@@ -288,24 +316,29 @@ impl Client {
         if credentials.are_stored() {
             tokio::spawn(renewal::watch(Arc::downgrade(&inner), credentials));
         }
-        Ok(Client {
+        Ok(Client::of(inner, config.timeout))
+    }
+
+    fn of(inner: Arc<Inner>, timeout: Duration) -> Self {
+        Client {
             inner,
-            timeout: config.timeout,
+            timeout,
             timeout_round_trips: 0,
             call_limit: None,
             basis: None,
             types: None,
-        })
+        }
     }
 
     /// A client that shares the configuration of this one, with another identity at the node in
     /// this process.
-    fn as_local(&self, local: LocalNode, sessions_max: usize) -> Self {
+    fn as_local(&self, local: LocalNode) -> Self {
         let Inner { service, nodes, quic, closed, .. } = &*self.inner;
         let inner = Inner {
             service: service.clone(),
             nodes: nodes.as_local(local),
-            sessions: SessionPool::new(sessions_max),
+            sessions: SessionPool::default(),
+            in_flight: InFlight::new(SESSIONS_MAX, 1),
             windows: Windows::new(1),
             sightings: self.inner.sightings.clone(),
             download: Mutex::default(),
@@ -366,16 +399,17 @@ impl Client {
         let window = self.inner.windows.of_size(command.len());
         let deadline = self.deadline();
         let limit = || self.extended(self.postponed(window, deadline));
-        let Some(permit) = self.inner.sessions.reserve(&limit).await else {
-            return Err(ClientError::Busy);
-        };
+        let permit =
+            self.inner.in_flight.in_sessions.enter(&limit).await.ok_or(ClientError::Busy)?;
         // Under overload most commands wait, and their new memory costs more than this allocation.
-        Box::pin(self.run_in_session(permit, command, self.postponed(window, deadline))).await
+        let reply =
+            Box::pin(self.run_in_session(command, self.postponed(window, deadline))).await?;
+        permit.finish(reply.len());
+        Ok(reply)
     }
 
     async fn run_in_session(
         &self,
-        permit: SessionPermit<'_>,
         command: Bytes,
         deadline: Instant,
     ) -> Result<Bytes, ClientError> {
@@ -384,10 +418,11 @@ impl Client {
             Call::Operate(Operation::Run { session: SessionId(0), sequence: 0, command });
         check_size(&call)?;
         loop {
-            let session = match permit.take() {
-                Some(session) => session,
-                None => Session { id: self.open_until(deadline).await?, next: 1 },
+            let used = match UsedSession::from_pool(&self.inner) {
+                Some(used) => used,
+                None => UsedSession::new(&self.inner, self.open_until(deadline).await?),
             };
+            let session = used.session;
             session.number(&mut call);
             let done = reply_of(self.ask(&call, deadline).await, |why| ClientError::Unknown {
                 session: session.id,
@@ -401,18 +436,22 @@ impl Client {
                     | ClientError::RefusedByService(_)
                     | ClientError::Dropped
                     | ClientError::Denied,
-                ) => permit.put_back(Session { next: session.next + 1, ..session }),
+                ) => used.put_back(session.next + 1),
                 // The session has expired and the command was never sent: retry in a new session.
-                Err(ClientError::Rejected(Rejection::SessionExpired { .. })) => continue,
-                // The outcome is unknown, or client and node disagree on it: abandon the session.
-                Err(ClientError::Unknown { .. } | ClientError::Undecodable(_)) => {}
+                Err(ClientError::Rejected(Rejection::SessionExpired { .. })) => {
+                    used.abandon();
+                    continue;
+                }
                 Err(ClientError::Rejected(
                     Rejection::NotACommand | Rejection::Unreadable(_) | Rejection::TooNew { .. },
-                )) => {
-                    permit.put_back(session);
-                }
-                Err(ClientError::Rejected(_)) => {}
-                Err(_) => permit.put_back(session),
+                )) => used.put_back(session.next),
+                // The outcome is unknown, or client and node disagree on it.
+                Err(
+                    ClientError::Unknown { .. }
+                    | ClientError::Undecodable(_)
+                    | ClientError::Rejected(_),
+                ) => used.abandon(),
+                Err(_) => used.put_back(session.next),
             }
             return done;
         }
@@ -465,8 +504,14 @@ impl Client {
     /// The reply may have the prefix of a replay.
     async fn run_once(&self, key: IdempotencyKey, command: Bytes) -> Result<Bytes, ClientError> {
         let _call = self.begin_call()?;
+        let window = self.inner.windows.of_size(command.len());
+        let deadline = self.deadline();
+        let limit = || self.extended(self.postponed(window, deadline));
+        let permit = self.inner.in_flight.with_keys.enter(&limit).await.ok_or(ClientError::Busy)?;
         let operation = Operation::RunOnce { key, command };
-        self.operate(operation, self.deadline(), ClientError::KeyedOutcomeUnknown).await
+        let reply = self.operate(operation, deadline, ClientError::KeyedOutcomeUnknown).await?;
+        permit.finish(reply.len());
+        Ok(reply)
     }
 
     /// Runs a query. A stale read never returns an older state than earlier reads of this client,
@@ -498,9 +543,12 @@ impl Client {
 
     /// The answer may have the prefix of a failure.
     async fn ask_query(&self, query: Bytes, level: ReadLevel) -> Result<Read<Bytes>, ClientError> {
+        let window = self.inner.windows.of_size(query.len());
+        let deadline = self.deadline();
+        let limit = || self.extended(self.postponed(window, deadline));
+        let permit = self.inner.in_flight.queries.enter(&limit).await.ok_or(ClientError::Busy)?;
         let next = Slot(self.inner.newest_read.load(Ordering::Relaxed));
         let mut call = Call::Query { query, level, next };
-        let deadline = self.deadline();
         let mut answer = self.ask(&call, deadline).await;
         // A local client cannot move to another node, but a witness relays the stronger reads.
         if let Err(FailedCall { error: ClientError::Refused(Refused::NoState { .. }), .. }) = answer
@@ -512,6 +560,7 @@ impl Client {
         }
         match answer {
             Ok((Response::Answer { answer, level, next, behind_ms }, _)) => {
+                permit.finish(answer.len());
                 Ok(Read { answer, source: ReadSource { level, next, behind_ms } })
             }
             Ok((Response::Done(outcome), _)) => Err(rejected(outcome)),
@@ -547,7 +596,7 @@ impl Client {
         let is_few = sessions.len() <= UNCONFIRMED_SESSIONS_MAX;
         let is_distant = self.round_trip() >= CLOSE_ROUND_TRIP_MAX;
         let wait = if is_few && is_distant { SEND_TIME } else { self.close_timeout() };
-        self.close_each(sessions, wait).await;
+        self.close_within(sessions, wait).await;
         self.close_now();
         // Lets the transport send its last packets, without waiting for an acknowledgement.
         timeout(LAST_PACKETS_TIMEOUT, self.inner.quic.wait_idle()).await.ok();
@@ -567,25 +616,35 @@ impl Client {
     /// Closes idle sessions, for at most 500 ms or four round trips. The client remains usable.
     #[doc(hidden)]
     pub async fn close_sessions(&self) {
-        self.close_each(self.take_idle_sessions(), self.close_timeout()).await;
+        self.close_within(self.take_idle_sessions(), self.close_timeout()).await;
     }
 
     fn take_idle_sessions(&self) -> Vec<SessionId> {
-        let idle = self.inner.sessions.drain().into_iter().map(|session| session.id);
-        idle.chain(self.inner.nodes.take_unused_sessions()).collect()
+        self.inner
+            .sessions
+            .drain()
+            .into_iter()
+            .chain(self.inner.nodes.take_unused_sessions())
+            .collect()
     }
 
-    async fn close_each(&self, sessions: Vec<SessionId>, wait: Duration) {
+    async fn close_within(&self, sessions: Vec<SessionId>, wait: Duration) {
+        let closing = self.begin_closing(sessions);
+        // On a busy machine, a short wait could otherwise end before the requests are sent.
+        yield_now().await;
+        timeout(wait, closing.join_all()).await.ok();
+    }
+
+    /// Each task returns its session if that may still be open.
+    fn begin_closing(&self, sessions: Vec<SessionId>) -> JoinSet<Option<SessionId>> {
         let deadline = Instant::now() + self.close_timeout();
         let mut closing = JoinSet::new();
         for session in sessions {
             let client = self.clone();
             let call = Call::Operate(Operation::Close { session });
-            closing.spawn(async move { client.ask(&call, deadline).await.is_ok() });
+            closing.spawn(async move { client.ask(&call, deadline).await.err().map(|_| session) });
         }
-        // On a busy machine, a short wait could otherwise end before the requests are sent.
-        yield_now().await;
-        timeout(wait, closing.join_all()).await.ok();
+        closing
     }
 
     fn close_timeout(&self) -> Duration {

@@ -1,71 +1,108 @@
 //! The sessions of a client.
+//!
+//! A cluster keeps the last reply of each session, and ends the sessions of others once its table
+//! is full. So a client closes those that it no longer needs.
 
-use std::pin::pin;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use paxos_core::SessionId;
 use paxos_core::internal::Operation;
-use tokio::sync::{Semaphore, SemaphorePermit};
-use tokio::time::Instant;
+use tokio::runtime::Handle;
+use tokio::task::JoinHandle;
+use tokio::time::sleep;
 
-use crate::client::delays::within_moving;
+use super::{Client, ClientConfig, Inner};
 use crate::wire::protocol::Call;
 
-/// A command stops waiting for a session when one of this many parts of its time is left. Otherwise
-/// all commands of a long queue would start too late, and end with an unknown outcome.
-const TIME_PARTS: u32 = 8;
+/// A client keeps this many idle sessions for good.
+const IDLE_KEPT: usize = 64;
 
-/// The sessions of a client. Each session has at most one command outstanding, so the number of
-/// sessions limits the number of commands in flight.
-pub(crate) struct SessionPool {
-    idle: Mutex<Vec<Session>>,
-    permits: Semaphore,
+/// The pause between two rounds in which a client closes sessions.
+const CLOSING_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Further idle sessions are closed if no command has needed them for this many rounds.
+const IDLE_ROUNDS: u32 = 5;
+
+/// The open sessions of a client. Each has at most one command outstanding.
+#[derive(Default)]
+pub(super) struct SessionPool(Mutex<Sessions>);
+
+#[derive(Default)]
+struct Sessions {
+    /// The one that was used last is at the end.
+    idle: Vec<Session>,
+    /// So many of the first idle sessions were not needed in the last `rounds`.
+    unneeded: usize,
+    rounds: u32,
+    in_use: usize,
+    /// They are never used again, and wait to be closed.
+    surplus: Vec<SessionId>,
+    /// The task that closes sessions. It exists only while it may find work.
+    closer: Option<JoinHandle<()>>,
 }
 
 /// A session and the sequence number of its next command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Session {
-    pub(crate) id: SessionId,
-    pub(crate) next: u64,
+pub(super) struct Session {
+    pub(super) id: SessionId,
+    pub(super) next: u64,
 }
 
-/// Permission to have one command in flight.
-pub(crate) struct SessionPermit<'a> {
-    sessions: &'a SessionPool,
-    _permit: SemaphorePermit<'a>,
+/// A session with a command in flight. If that call is cancelled, the next sequence number is
+/// unknown, and the session is closed.
+pub(super) struct UsedSession<'a> {
+    client: &'a Arc<Inner>,
+    pub(super) session: Session,
 }
 
 impl SessionPool {
-    pub(crate) fn new(max: usize) -> Self {
-        let permits = Semaphore::new(max.clamp(1, Semaphore::MAX_PERMITS));
-        SessionPool { idle: Mutex::default(), permits }
+    /// Takes all sessions without a command out of the pool, to close them.
+    pub(super) fn drain(&self) -> Vec<SessionId> {
+        let Sessions { idle, unneeded, surplus, .. } = &mut *self.0.lock();
+        *unneeded = 0;
+        idle.drain(..).map(|session| session.id).chain(surplus.drain(..)).collect()
     }
 
-    /// Waits for a permit. Returns `None` if there is none in time for an answer by the deadline.
-    pub(crate) async fn reserve(
-        &self,
-        deadline: impl Fn() -> Instant,
-    ) -> Option<SessionPermit<'_>> {
-        let permit = match self.permits.try_acquire() {
-            Ok(permit) => permit,
-            Err(_) => {
-                let answer_time = deadline().saturating_duration_since(Instant::now()) / TIME_PARTS;
-                let last_start = || deadline() - answer_time;
-                within_moving(&last_start, pin!(self.permits.acquire())).await?.ok()?
-            }
-        };
-        Some(SessionPermit { sessions: self, _permit: permit })
+    /// The sessions to close in this round. `None` ends the task that closes them.
+    fn next_round(&self) -> Option<Vec<SessionId>> {
+        let sessions = &mut *self.0.lock();
+        sessions.rounds += 1;
+        if sessions.rounds >= IDLE_ROUNDS {
+            let unneeded = sessions.idle.drain(..sessions.unneeded.saturating_sub(IDLE_KEPT));
+            sessions.surplus.extend(unneeded.map(|session| session.id));
+            sessions.unneeded = sessions.idle.len();
+            sessions.rounds = 0;
+        }
+        if !sessions.needs_closer() {
+            sessions.closer = None;
+            return None;
+        }
+        Some(std::mem::take(&mut sessions.surplus))
+    }
+}
+
+impl Sessions {
+    fn needs_closer(&self) -> bool {
+        !self.surplus.is_empty() || self.idle.len() + self.in_use > IDLE_KEPT
     }
 
-    /// Takes all idle sessions out of the pool, to close them.
-    pub(crate) fn drain(&self) -> Vec<Session> {
-        std::mem::take(&mut *self.idle.lock())
+    /// Starts the task that closes sessions, if there may be work for it.
+    fn start_closer(&mut self, client: &Arc<Inner>) {
+        // The runtime of an earlier task may have stopped, and a call can be dropped outside one.
+        if self.needs_closer()
+            && self.closer.as_ref().is_none_or(JoinHandle::is_finished)
+            && let Ok(runtime) = Handle::try_current()
+        {
+            self.closer = Some(runtime.spawn(close_surplus(Arc::downgrade(client))));
+        }
     }
 }
 
 impl Session {
     /// Makes a command the next one of this session.
-    pub(crate) fn number(self, call: &mut Call) {
+    pub(super) fn number(self, call: &mut Call) {
         if let Call::Operate(Operation::Run { session, sequence, .. }) = call {
             *session = self.id;
             *sequence = self.next;
@@ -73,15 +110,58 @@ impl Session {
     }
 }
 
-impl SessionPermit<'_> {
-    /// Takes an idle session out of the pool. If the future of a command is dropped, its session
-    /// does not return, because the next sequence number is unknown.
-    pub(crate) fn take(&self) -> Option<Session> {
-        self.sessions.idle.lock().pop()
+impl<'a> UsedSession<'a> {
+    /// Takes the idle session that was used last.
+    pub(super) fn from_pool(client: &'a Arc<Inner>) -> Option<Self> {
+        let mut sessions = client.sessions.0.lock();
+        let session = sessions.idle.pop()?;
+        sessions.unneeded = sessions.unneeded.min(sessions.idle.len());
+        sessions.in_use += 1;
+        Some(UsedSession { client, session })
     }
 
-    /// Returns a session to the pool after its last command has a known outcome.
-    pub(crate) fn put_back(&self, session: Session) {
-        self.sessions.idle.lock().push(session);
+    /// Adds a session that was just opened.
+    pub(super) fn new(client: &'a Arc<Inner>, id: SessionId) -> Self {
+        let mut sessions = client.sessions.0.lock();
+        sessions.in_use += 1;
+        sessions.start_closer(client);
+        UsedSession { client, session: Session { id, next: 1 } }
+    }
+
+    /// Returns the session to the pool, after its command has a known outcome.
+    pub(super) fn put_back(self, next: u64) {
+        let mut sessions = self.client.sessions.0.lock();
+        sessions.in_use -= 1;
+        sessions.idle.push(Session { next, ..self.session });
+        std::mem::forget(self);
+    }
+
+    /// Leaves the session open until it expires, because the caller may repeat its command.
+    pub(super) fn abandon(self) {
+        self.client.sessions.0.lock().in_use -= 1;
+        std::mem::forget(self);
+    }
+}
+
+impl Drop for UsedSession<'_> {
+    fn drop(&mut self) {
+        let mut sessions = self.client.sessions.0.lock();
+        sessions.in_use -= 1;
+        sessions.surplus.push(self.session.id);
+        sessions.start_closer(self.client);
+    }
+}
+
+/// Keeps the client alive only while it closes sessions.
+async fn close_surplus(client: Weak<Inner>) {
+    loop {
+        sleep(CLOSING_INTERVAL).await;
+        let Some(inner) = client.upgrade().filter(|inner| !inner.is_closed()) else { return };
+        let Some(surplus) = inner.sessions.next_round() else { return };
+        let client = Client::of(inner, ClientConfig::TIMEOUT);
+        let mut closing = client.begin_closing(surplus);
+        while let Some(Ok(still_open)) = closing.join_next().await {
+            client.inner.sessions.0.lock().surplus.extend(still_open);
+        }
     }
 }

@@ -58,12 +58,12 @@ pub struct Limits {
     /// may use the same certificate.
     pub connections_per_identity: usize,
     /// Maximum number of requests in progress on one client connection. Further requests are
-    /// answered with `Busy`. Default: 256.
+    /// answered with `Busy`. Default: 1,024.
     pub requests_per_connection: usize,
-    /// Maximum size of the responses that wait for one client, in bytes. If a client reads too
-    /// slowly and exceeds it, its connection is closed. Default: 16 MiB, enough for a burst of long
-    /// answers. Results of more than 512 KiB do not count: they share another 128 MiB, and clients
-    /// repeat their calls while that is full.
+    /// Maximum size of the responses that wait for one client, in bytes. Before that, results are
+    /// postponed: the client repeats their calls. If it reads too slowly and still exceeds the
+    /// size, its connection is closed. Default: 16 MiB. Results of more than 512 KiB do not count:
+    /// they share another 128 MiB.
     #[serde(skip)]
     pub client_queue_bytes: usize,
     /// Maximum size of the responses that wait for all clients, in bytes. Beyond it, the
@@ -102,7 +102,7 @@ impl Default for Limits {
             half_open_max: 1024,
             half_open_per_source: 256,
             connections_per_identity: 8192,
-            requests_per_connection: 256,
+            requests_per_connection: 1024,
             client_queue_bytes: 16 << 20,
             client_queues_bytes: 128 << 20,
             response_deadline: Duration::from_secs(10),

@@ -330,8 +330,8 @@ async fn g5_a_client_that_never_reads_is_closed_and_counted() {
     let query =
         tokio::spawn(async move { copy.query(encoded(&()), ReadLevel::Linearizable).await });
     let (caller, _) = stub.first_held().await;
-    // Sends more than all flow control windows hold at once, as if the client read nothing.
-    (1000..1064).for_each(|id| send_answer(&caller, id, 512 << 10));
+    // The client cannot read meanwhile. The node would postpone larger answers.
+    (1000..21_000).for_each(|id| send_answer(&caller, id, 100));
     until("the slow client is counted", || endpoint.report().slow_clients == 1).await;
     query.abort();
 }

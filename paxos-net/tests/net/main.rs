@@ -5,6 +5,7 @@ mod chains;
 mod clients;
 mod codec;
 mod links;
+mod many_calls;
 mod paths;
 mod refusals;
 mod support;

@@ -3,6 +3,7 @@
 
 use std::io::Read;
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use actix_web::HttpResponse;
 use actix_web::web::{Path, get, post};
@@ -15,7 +16,7 @@ use paxos_core::IdempotencyKey;
 use paxos_core::internal::RESULT_MAX;
 use paxos_net::internal::PEER_FRAME_MAX;
 use serde::{Deserialize, Serialize};
-use tokio::task::spawn_blocking;
+use tokio::task::{JoinSet, spawn_blocking};
 
 use super::fixtures::web::{answer, first_event, send};
 use super::fixtures::{Cluster, assert_says};
@@ -182,5 +183,23 @@ async fn large_results_over_http_continue_when_a_slow_reader_has_left() {
     drop(slow.unwrap());
     assert_eq!(event.await.unwrap().1["value"], size);
     assert!(answer(200, server, &read, "").await.len() > size);
+    cluster.stop_all().await;
+}
+
+#[actix_rt::test]
+async fn a_thousand_readers_of_long_answers_succeed_through_every_kind_of_node() {
+    let mut cluster = Cluster::init_with::<Texts>(3, |it| it.witnesses = it.addresses.split_off(2));
+    cluster.start_all::<Texts>().await;
+    for node in 1..=3 {
+        let mut readers = JoinSet::new();
+        for _ in 0..1024 {
+            let client = cluster.via(node).clone().with_timeout(Duration::from_mins(5));
+            readers.spawn(async move {
+                let read = client.query_as::<Texts>(&20_000, ReadLevel::Linearizable).await;
+                read.map(|read| read.answer.len())
+            });
+        }
+        assert_eq!(readers.join_all().await, vec![Ok(20_000); 1024]);
+    }
     cluster.stop_all().await;
 }

@@ -181,7 +181,7 @@ impl LinkState {
     pub(super) fn relay(&self, relay: &Relay) -> bool {
         if let Relay::Responses(responses) = relay
             && let [response] = responses.as_slice()
-            && response.is_large()
+            && (response.is_large() || !self.send_queue(RELAY).is_half_empty())
         {
             return self.relay_large(response.clone());
         }
@@ -200,7 +200,8 @@ impl LinkState {
         }
     }
 
-    /// A large result takes the lane of snapshots, so that other responses do not wait for it.
+    /// A large result takes the lane of snapshots, so that other responses do not wait for it. So
+    /// do the results of a burst that their own lane would drop.
     fn relay_large(&self, mut response: ClientResponse) -> bool {
         let up = self.up.lock();
         if up.is_none() {
@@ -209,13 +210,8 @@ impl LinkState {
         }
         response.restrict_to_size(RESULT_MAX);
         let size = response.result_size();
-        let is_large = response.is_large();
         let relay = Relay::Responses(vec![response]);
         let key = CopyKey::of_relay(&relay);
-        if !is_large {
-            drop(up);
-            return self.queue(RELAY, &relay, key);
-        }
         let frame = VersionEnvelope::new(FrameworkVersion::V3, &relay);
         self.push_once(SNAPSHOTS, key, |send_queue| {
             send_queue.push_large(self.codec, &frame, size, RESULT_FRAME_MAX)

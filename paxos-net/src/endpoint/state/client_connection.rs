@@ -15,6 +15,9 @@ use crate::wire::codec::Codec;
 use crate::wire::frame::{CLIENT_FRAME_MAX, NotQueued, RESULT_FRAME_MAX, SendQueue};
 use crate::wire::protocol::{ClientResponse, ClientWelcome, NOTIFICATION_ID, Response};
 
+/// The substitute for a smaller result would save no memory.
+const POSTPONED_BYTES_MIN: usize = 256;
+
 /// The state of a client connection.
 pub(crate) struct ClientConnection {
     pub(crate) codec: Codec,
@@ -86,6 +89,7 @@ impl ClientConnection {
                 response.remove_replay_prefix();
             }
             responses.retain_mut(|response| !(response.is_large() && client.queue_large(response)));
+            client.postpone_beyond_room(&mut responses);
             counts.add_busy(&responses);
             client.respond(&responses);
         })
@@ -140,6 +144,19 @@ impl ClientConnection {
             Err(NotQueued::TooLarge) => response.too_large(),
         };
         false
+    }
+
+    /// A client with many calls in flight cannot foresee that all of their results are large. It
+    /// repeats the postponed calls, whereas a full queue would end its connection.
+    fn postpone_beyond_room(&self, responses: &mut [ClientResponse]) {
+        let mut room = self.send_queue.room_for_results();
+        for response in responses {
+            let size = response.result_size();
+            if room == 0 && size >= POSTPONED_BYTES_MIN {
+                *response = response.postponed();
+            }
+            room = room.saturating_sub(size);
+        }
     }
 
     fn requests_done(&self, count: usize) {

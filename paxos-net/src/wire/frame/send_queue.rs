@@ -188,6 +188,8 @@ impl SendQueue {
         }
         let mut frame = Vec::with_capacity(payload + ENVELOPE);
         let size = append(&mut frame, codec, value, frame_max).map_err(|_| NotQueued::TooLarge)?;
+        // Only the length counts towards the limit.
+        frame.shrink_to_fit();
         large.push(frame.into());
         self.wake.notify_one();
         Ok(size)
@@ -201,6 +203,14 @@ impl SendQueue {
     /// Whether the small frames take at most half of the limit.
     pub(crate) fn is_half_empty(&self) -> bool {
         self.size() <= self.limit / 2
+    }
+
+    /// For how many further bytes of results a client need not repeat its calls. The rest of the
+    /// limit is for the last of them, for their growth in JSON, and for other responses.
+    pub(crate) fn room_for_results(&self) -> usize {
+        let is_crowded = self.total.bytes.load(Ordering::Relaxed) > self.total.limit / 2;
+        let share = if is_crowded { self.limit / 16 } else { self.limit / 8 * 5 };
+        share.saturating_sub(self.size())
     }
 
     /// Drops all frames, also those that were being written. [`Self::drain_into`] must not run.

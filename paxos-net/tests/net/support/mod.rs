@@ -113,6 +113,10 @@ impl Stub {
         *self.behavior.lock() = behavior;
     }
 
+    pub fn sessions(&self) -> usize {
+        self.replica.lock().sessions()
+    }
+
     /// Removes all other sessions, because a client opens one while there is space for only one.
     pub fn expire_sessions(&self) {
         self.set_sessions_max(1);

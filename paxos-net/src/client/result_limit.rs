@@ -1,0 +1,122 @@
+//! Limits the calls in flight to as many as fit into the queue of a node with their results.
+//!
+//! The node would postpone further results, and the client would repeat their calls.
+
+use std::pin::pin;
+
+use parking_lot::Mutex;
+use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::time::Instant;
+
+use crate::client::delays::within_moving;
+
+/// The bytes of results in flight on one connection: half of its queue at the node.
+const RESULT_BYTES_MAX: usize = 8 << 20;
+
+/// The number of calls before the first result.
+const FIRST_CALLS: usize = 64;
+
+/// So many calls are always allowed, so that a few slow ones do not stop all others.
+const CALLS_MIN: usize = 16;
+
+/// Each result moves the expected size by this fraction of their difference.
+const SMOOTHING: usize = 8;
+
+/// A call stops waiting when one of this many parts of its time is left. Otherwise all calls of a
+/// long queue would start too late, and commands would end with an unknown outcome.
+const TIME_PARTS: u32 = 8;
+
+/// The calls of one kind. They enter in the order of their arrival.
+pub(super) struct ResultLimit {
+    calls_max: usize,
+    bytes_max: usize,
+    permits: Semaphore,
+    sizes: Mutex<Sizes>,
+}
+
+struct Sizes {
+    /// The number of permits that exist, whether they are free or in use.
+    permits: usize,
+    expected_result: Option<usize>,
+}
+
+/// Permission to have one call in flight.
+pub(super) struct CallPermit<'a> {
+    limit: &'a ResultLimit,
+    permit: SemaphorePermit<'a>,
+}
+
+impl ResultLimit {
+    pub(super) fn new(calls_max: usize, connections: usize) -> Self {
+        let calls_max = calls_max.clamp(1, Semaphore::MAX_PERMITS);
+        let permits = calls_max.min(FIRST_CALLS);
+        ResultLimit {
+            calls_max,
+            bytes_max: RESULT_BYTES_MAX.saturating_mul(connections.max(1)),
+            permits: Semaphore::new(permits),
+            sizes: Mutex::new(Sizes { permits, expected_result: None }),
+        }
+    }
+
+    /// Waits for a permit. Returns `None` if there is none in time for an answer by the deadline.
+    pub(super) async fn enter(&self, deadline: impl Fn() -> Instant) -> Option<CallPermit<'_>> {
+        let permit = match self.permits.try_acquire() {
+            Ok(permit) => permit,
+            Err(_) => {
+                let answer_time = deadline().saturating_duration_since(Instant::now()) / TIME_PARTS;
+                let last_start = || deadline() - answer_time;
+                within_moving(&last_start, pin!(self.permits.acquire())).await?.ok()?
+            }
+        };
+        Some(CallPermit { limit: self, permit })
+    }
+}
+
+impl CallPermit<'_> {
+    /// Ends the call, and adapts the limit to the size of its result.
+    pub(super) fn finish(self, result_bytes: usize) {
+        let CallPermit { limit, permit } = self;
+        let mut sizes = limit.sizes.lock();
+        let earlier = sizes.expected_result.unwrap_or(result_bytes);
+        let expected = (earlier * (SMOOTHING - 1) + result_bytes) / SMOOTHING;
+        sizes.expected_result = Some(expected);
+        let fitting = (limit.bytes_max / expected.max(1)).max(CALLS_MIN);
+        let wanted = fitting.min(limit.calls_max).min(sizes.permits.saturating_add(FIRST_CALLS));
+        if wanted > sizes.permits {
+            limit.permits.add_permits(wanted - sizes.permits);
+            sizes.permits = wanted;
+        } else if wanted < sizes.permits {
+            // The permits that are in use end with their calls, as this one does.
+            permit.forget();
+            sizes.permits -= 1;
+            sizes.permits -= limit.permits.forget_permits(sizes.permits - wanted);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn the_number_of_calls_follows_the_size_of_their_results() {
+        let limit = ResultLimit::new(1024, 1);
+        let enter = || limit.enter(Instant::now).now_or_never().flatten();
+        let fill = || std::iter::from_fn(enter).collect::<Vec<_>>();
+        let calls_after = |result_bytes| {
+            for _ in 0..10 {
+                for call in fill() {
+                    call.finish(result_bytes);
+                }
+            }
+            fill().len()
+        };
+        assert_eq!(fill().len(), FIRST_CALLS);
+        assert_eq!(calls_after(16), 1024);
+        assert_eq!(calls_after(50_000), 167);
+        assert_eq!(calls_after(1_000_000), CALLS_MIN);
+        assert_eq!(calls_after(0), 1024);
+    }
+}
