@@ -220,7 +220,7 @@ mod tests {
             (1..=3).map(|id| (NodeId(id), format!("h{id}:1"))).collect();
         nodes.insert(NodeId(node), address.to_owned());
         let cluster = ClusterId(cluster);
-        FoundMember { cluster, node: NodeId(node), service: String::new(), nodes }
+        FoundMember { cluster, node: NodeId(node), service: String::new(), nodes, leader: None }
     }
 
     fn round<'a>(

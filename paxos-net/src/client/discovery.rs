@@ -73,6 +73,8 @@ pub struct FoundMember {
     pub service: String,
     /// The members that it knows. Its own address is the one at which it has answered.
     pub nodes: BTreeMap<NodeId, String>,
+    /// The leader that it knows.
+    pub leader: Option<NodeId>,
 }
 
 /// The answer of each address, or why there is none.
@@ -115,7 +117,7 @@ impl FoundMember {
     /// The configuration of a client of its cluster.
     pub fn into_client_config(self, credentials: Credentials) -> ClientConfig {
         let config = ClientConfig::new(self.cluster, self.nodes, credentials);
-        ClientConfig { service: self.service, ..config }
+        ClientConfig { service: self.service, likely_leader: self.leader, ..config }
     }
 }
 
@@ -282,6 +284,7 @@ async fn read_member(connection: &Connection, address: String) -> Result<FoundMe
         node: welcome.node,
         service: welcome.service,
         nodes,
+        leader: welcome.leader,
     })
 }
 
@@ -360,7 +363,13 @@ mod tests {
         let member = |cluster, node| {
             let nodes = (1..=3).map(|node| (NodeId(node), format!("old-{node}:1"))).collect();
             let service = String::new();
-            FoundMember { cluster: ClusterId(cluster), node: NodeId(node), service, nodes }
+            FoundMember {
+                cluster: ClusterId(cluster),
+                node: NodeId(node),
+                service,
+                nodes,
+                leader: None,
+            }
         };
         let answers = [(7, 1), (7, 2), (8, 3)].map(|(cluster, node)| {
             (format!("new-{node}:1"), Ok(PeerAnswer::Member(member(cluster, node))))

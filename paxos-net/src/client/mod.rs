@@ -68,6 +68,7 @@ pub use self::error::ClientError;
 use self::inquiry::Sightings;
 pub use self::local::LocalNode;
 use self::nodes::Nodes;
+use self::pool::Pool;
 pub use self::read::{Read, ReadSource};
 use self::result_limit::ResultLimit;
 use self::retries::FailedCall;
@@ -120,6 +121,9 @@ pub struct ClientConfig {
     /// Number of connections to the preferred node. After a second, the client also has one to
     /// another node, unless `via` is set.
     pub connections: usize,
+    /// The leader according to the discovery that has made this configuration.
+    #[doc(hidden)]
+    pub likely_leader: Option<NodeId>,
 }
 
 impl ClientConfig {
@@ -152,6 +156,7 @@ impl ClientConfig {
             codec: Codec::default(),
             sessions_max: SESSIONS_MAX,
             connections: 1,
+            likely_leader: None,
         }
     }
 }
@@ -299,7 +304,8 @@ impl Client {
             delays: Arc::default(),
             changed: Arc::default(),
         };
-        let nodes = Nodes::new(dialer, config.nodes, via, config.connections);
+        let pool = Pool::new(config.connections, config.likely_leader);
+        let nodes = Nodes::new(dialer, config.nodes, via, pool);
         let inner = Inner {
             service: config.service,
             nodes,

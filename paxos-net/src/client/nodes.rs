@@ -40,11 +40,11 @@ pub(crate) struct Nodes {
 }
 
 impl Nodes {
-    pub(crate) fn new(
+    pub(super) fn new(
         dialer: Dialer,
         addresses: BTreeMap<NodeId, String>,
         via: Option<NodeId>,
-        connections: usize,
+        pool: Pool,
     ) -> Arc<Self> {
         let nodes = Arc::new(Nodes {
             rotation: dialer.random() as usize,
@@ -52,7 +52,7 @@ impl Nodes {
             known: Mutex::new(addresses),
             received: Mutex::default(),
             on_received: Notify::new(),
-            pool: Mutex::new(Pool::new(connections)),
+            pool: Mutex::new(pool),
             via,
         });
         if via.is_none() {
@@ -69,7 +69,7 @@ impl Nodes {
     pub(crate) fn as_local(&self, local: LocalNode) -> Arc<Self> {
         let via = Some(local.node());
         let dialer = Dialer { local: Some(local), ..self.dialer.clone() };
-        Nodes::new(dialer, self.addresses(), via, 1)
+        Nodes::new(dialer, self.addresses(), via, Pool::new(1, None))
     }
 
     /// Every node and its address.

@@ -16,7 +16,8 @@ use crate::transport::dial::DialError;
 
 /// After this time without an answer, the next node is dialed in parallel.
 const DIAL_STAGGER: Duration = Duration::from_millis(100);
-/// The same for a new client. Asking one distant node for the leader would cost two round trips.
+/// The same for a new client that knows no leader. Asking one distant node for it would cost two
+/// round trips.
 const FIRST_STAGGER: Duration = Duration::from_millis(3);
 /// The number of dials that [`FIRST_STAGGER`] applies to.
 const FIRST_DIALS_MAX: usize = 7;
@@ -39,6 +40,9 @@ pub(super) struct Pool {
     /// The node that got the last call; `None` before the first one.
     current: Option<NodeId>,
     leader: Option<NodeId>,
+    /// The node to dial first, until a dial has ended. Each further handshake would cost a
+    /// short program milliseconds of processor time.
+    likely_leader: Option<NodeId>,
     /// The number of connections to the current node.
     connections: usize,
     /// The number of calls so far. They use those connections in turn.
@@ -87,9 +91,15 @@ pub(super) enum Choice {
 }
 
 impl Pool {
-    pub(super) fn new(connections: usize) -> Self {
-        let connections = connections.max(1);
-        Pool { contacts: BTreeMap::new(), current: None, leader: None, connections, calls: 0 }
+    pub(super) fn new(connections: usize, likely_leader: Option<NodeId>) -> Self {
+        Pool {
+            contacts: BTreeMap::new(),
+            current: None,
+            leader: None,
+            likely_leader,
+            connections: connections.max(1),
+            calls: 0,
+        }
     }
 
     /// The leader that a node reported last.
@@ -189,6 +199,7 @@ impl Pool {
 
     /// A dial has ended. `random` spreads the next one.
     pub(super) fn dialed(&mut self, node: NodeId, result: Result<Wire, DialError>, random: u32) {
+        self.likely_leader = None;
         let Some(contact) = self.contacts.get_mut(&node) else { return };
         contact.dial = None;
         let earlier = contact.failure.take();
@@ -265,7 +276,8 @@ impl Pool {
     fn rank(&self, node: NodeId) -> impl Ord + use<> {
         let avoided_until = self.contacts[&node].avoided_until;
         let is_ready = self.ready(node).is_some();
-        (avoided_until, self.leader != Some(node), !is_ready, self.current != Some(node))
+        let is_leader = self.leader.or(self.likely_leader) == Some(node);
+        (avoided_until, !is_leader, !is_ready, self.current != Some(node))
     }
 
     fn ready(&self, node: NodeId) -> Option<Arc<Wire>> {
@@ -279,7 +291,7 @@ impl Pool {
         nodes: &[NodeId],
         dial: &impl Fn(NodeId) -> AbortHandle,
     ) -> Option<Instant> {
-        let is_new = self.is_new();
+        let seeks_leader = self.is_new() && self.likely_leader.is_none();
         let mut turn = Instant::now();
         let mut due = Vec::new();
         for (count, node) in (1..).zip(nodes) {
@@ -288,7 +300,7 @@ impl Pool {
                 due.extend(contact.dial_from(turn, || dial(*node)));
             }
             if let Some(dial) = &contact.dial {
-                let is_first = is_new && contact.failure.is_none() && count < FIRST_DIALS_MAX;
+                let is_first = seeks_leader && contact.failure.is_none() && count < FIRST_DIALS_MAX;
                 turn = turn.max(dial.began + if is_first { FIRST_STAGGER } else { DIAL_STAGGER });
             }
         }
@@ -334,5 +346,33 @@ impl Contact {
 impl Drop for Dial {
     fn drop(&mut self) {
         self.task.abort();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::RefCell;
+    use std::future::pending;
+
+    use tokio::time::advance;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_new_client_dials_further_nodes_only_if_the_likely_leader_is_silent() {
+        let mut pool = Pool::new(1, Some(NodeId(3)));
+        let since = Instant::now();
+        let demand = Demand { since, urgent_at: since + SWITCH_WAIT, round_trip: Duration::ZERO };
+        let dialed = RefCell::new(Vec::new());
+        let dial = |node: NodeId| {
+            dialed.borrow_mut().push(node.0);
+            tokio::spawn(pending::<()>()).abort_handle()
+        };
+        let steps = [(Duration::ZERO, &[3][..]), (FIRST_STAGGER, &[3]), (DIAL_STAGGER, &[3, 1])];
+        for (pause, expected) in steps {
+            advance(pause).await;
+            pool.choose([1, 2, 3].map(NodeId).into(), &demand, dial);
+            assert_eq!(*dialed.borrow(), expected);
+        }
     }
 }

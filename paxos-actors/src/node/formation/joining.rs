@@ -132,7 +132,13 @@ mod tests {
     /// The choice of the host at `address`, while node 1 runs at h1.
     fn choice(address: &str, dialled: &[(u128, u64)], former: Option<u64>) -> Result<u64, String> {
         let nodes = (1..=3).map(|node| (NodeId(node), format!("h{node}:1"))).collect();
-        let found = FoundMember { cluster: CLUSTER, node: NodeId(1), service: "sum".into(), nodes };
+        let found = FoundMember {
+            cluster: CLUSTER,
+            node: NodeId(1),
+            service: "sum".into(),
+            nodes,
+            leader: None,
+        };
         let answers = [("h1:1".to_owned(), Ok(PeerAnswer::Member(found.clone())))].into();
         let from = "192.0.2.1:1".parse().unwrap();
         let dial =

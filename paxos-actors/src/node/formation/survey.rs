@@ -126,6 +126,7 @@ mod tests {
             node: NodeId(2),
             service: "sum".to_owned(),
             nodes: BTreeMap::new(),
+            leader: None,
         });
         let objects = |peer: &mut WaitingPeer| {
             peer.founding = Some(FoundingStance { obstacle: Some("objects".into()), date_s: 0 });
