@@ -10,7 +10,7 @@ use paxos_core::{FrameworkVersion, NodeId, SessionId};
 use quinn::{Connection, SendStream};
 use serde::Serialize;
 use tokio::sync::{Notify, Semaphore};
-use tokio::task::JoinSet;
+use tokio::task::{JoinSet, yield_now};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::call_table::{CallTable, DeadlineWatch, Expected, LatestAddresses, SentCall};
@@ -52,6 +52,10 @@ const LATE_PACKETS_TIME: Duration = Duration::from_millis(5);
 
 /// A session that was opened with the hello is not handed out later than this: it could expire.
 const EARLY_OPEN_TIME: Duration = Duration::from_secs(5);
+
+/// After this many responses, their callers run, and their next requests leave. Otherwise all calls
+/// would travel as one group, and client and node would take turns instead of working together.
+const RESPONSES_PER_TURN: u64 = 256;
 
 /// The id of a ping. No call waits for the answer.
 const PING_ID: u64 = NOTIFICATION_ID;
@@ -404,6 +408,7 @@ impl QuicConnection {
 
     async fn run(self: Arc<Self>, mut send: SendStream, mut reader: FrameReader) {
         let reading = async {
+            let mut responses = 0_u64;
             loop {
                 let frames = match reader.batch().await {
                     Ok(frames) => frames,
@@ -414,6 +419,10 @@ impl QuicConnection {
                     match decode_response(self.codec, &frame) {
                         Ok(response) => self.calls.complete(response),
                         Err(error) => return error.to_string(),
+                    }
+                    responses += 1;
+                    if responses.is_multiple_of(RESPONSES_PER_TURN) {
+                        yield_now().await;
                     }
                 }
             }
