@@ -366,7 +366,8 @@ impl Client {
 
     /// Makes [`ClientConfig::timeout`] a minimum: each call gets at least this number of
     /// [round trips](Client::round_trip). The time for which a call of 4 KiB or more waits behind
-    /// others does not count while they get answers. With 0, the timeout is exact, as by default.
+    /// others does not count while they get answers, and neither does a wait behind results of
+    /// 8 KiB or more. With 0, the timeout is exact, as by default.
     ///
     /// Once the client has asked for the members or the details of the nodes, their slowest
     /// [pace](crate::NodeStatus::pace) counts as a round trip.
@@ -402,14 +403,10 @@ impl Client {
     #[doc(hidden)]
     pub async fn execute(&self, command: Bytes) -> Result<Bytes, ClientError> {
         let _call = self.begin_call()?;
-        let window = self.inner.windows.of_size(command.len());
-        let deadline = self.deadline();
-        let limit = || self.extended(self.postponed(window, deadline));
-        let permit =
-            self.inner.in_flight.in_sessions.enter(&limit).await.ok_or(ClientError::Busy)?;
+        let limit = &self.inner.in_flight.in_sessions;
+        let (permit, deadline) = self.enter(limit, command.len()).await?;
         // Under overload most commands wait, and their new memory costs more than this allocation.
-        let reply =
-            Box::pin(self.run_in_session(command, self.postponed(window, deadline))).await?;
+        let reply = Box::pin(self.run_in_session(command, deadline)).await?;
         permit.finish(reply.len());
         Ok(reply)
     }
@@ -510,10 +507,7 @@ impl Client {
     /// The reply may have the prefix of a replay.
     async fn run_once(&self, key: IdempotencyKey, command: Bytes) -> Result<Bytes, ClientError> {
         let _call = self.begin_call()?;
-        let window = self.inner.windows.of_size(command.len());
-        let deadline = self.deadline();
-        let limit = || self.extended(self.postponed(window, deadline));
-        let permit = self.inner.in_flight.with_keys.enter(&limit).await.ok_or(ClientError::Busy)?;
+        let (permit, deadline) = self.enter(&self.inner.in_flight.with_keys, command.len()).await?;
         let operation = Operation::RunOnce { key, command };
         let reply = self.operate(operation, deadline, ClientError::KeyedOutcomeUnknown).await?;
         permit.finish(reply.len());
@@ -549,10 +543,7 @@ impl Client {
 
     /// The answer may have the prefix of a failure.
     async fn ask_query(&self, query: Bytes, level: ReadLevel) -> Result<Read<Bytes>, ClientError> {
-        let window = self.inner.windows.of_size(query.len());
-        let deadline = self.deadline();
-        let limit = || self.extended(self.postponed(window, deadline));
-        let permit = self.inner.in_flight.queries.enter(&limit).await.ok_or(ClientError::Busy)?;
+        let (permit, deadline) = self.enter(&self.inner.in_flight.queries, query.len()).await?;
         let next = Slot(self.inner.newest_read.load(Ordering::Relaxed));
         let mut call = Call::Query { query, level, next };
         let mut answer = self.ask(&call, deadline).await;

@@ -8,10 +8,14 @@ use parking_lot::Mutex;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::Instant;
 
-use crate::client::delays::within_moving;
+use super::delays::within_moving;
+use super::{Client, ClientError};
 
 /// The bytes of results in flight on one connection: half of its queue at the node.
 const RESULT_BYTES_MAX: usize = 8 << 20;
+
+/// From this size on, fewer than 1,024 results fit into those bytes.
+const LARGE_RESULT_BYTES: usize = 8 << 10;
 
 /// The number of calls before the first result.
 const FIRST_CALLS: usize = 64;
@@ -38,6 +42,8 @@ struct Sizes {
     /// The number of permits that exist, whether they are free or in use.
     permits: usize,
     expected_result: Option<usize>,
+    /// When the last large result arrived.
+    advanced: Option<Instant>,
 }
 
 /// Permission to have one call in flight.
@@ -54,21 +60,45 @@ impl ResultLimit {
             calls_max,
             bytes_max: RESULT_BYTES_MAX.saturating_mul(connections.max(1)),
             permits: Semaphore::new(permits),
-            sizes: Mutex::new(Sizes { permits, expected_result: None }),
+            sizes: Mutex::new(Sizes { permits, expected_result: None, advanced: None }),
         }
     }
 
+    fn try_enter(&self) -> Option<CallPermit<'_>> {
+        Some(CallPermit { limit: self, permit: self.permits.try_acquire().ok()? })
+    }
+
     /// Waits for a permit. Returns `None` if there is none in time for an answer by the deadline.
-    pub(super) async fn enter(&self, deadline: impl Fn() -> Instant) -> Option<CallPermit<'_>> {
-        let permit = match self.permits.try_acquire() {
-            Ok(permit) => permit,
-            Err(_) => {
-                let answer_time = deadline().saturating_duration_since(Instant::now()) / TIME_PARTS;
-                let last_start = || deadline() - answer_time;
-                within_moving(&last_start, pin!(self.permits.acquire())).await?.ok()?
+    async fn enter(&self, deadline: impl Fn() -> Instant) -> Option<CallPermit<'_>> {
+        let answer_time = deadline().saturating_duration_since(Instant::now()) / TIME_PARTS;
+        let last_start = || deadline() - answer_time;
+        let permit = within_moving(&last_start, pin!(self.permits.acquire())).await?.ok()?;
+        Some(CallPermit { limit: self, permit })
+    }
+}
+
+impl Client {
+    /// Waits until a call of this size may begin, and returns its deadline.
+    pub(super) async fn enter<'a>(
+        &self,
+        limit: &'a ResultLimit,
+        bytes: usize,
+    ) -> Result<(CallPermit<'a>, Instant), ClientError> {
+        let first = self.deadline();
+        if let Some(permit) = limit.try_enter() {
+            return Ok((permit, first));
+        }
+        let window = self.inner.windows.of_size(bytes);
+        let deadline = || {
+            let deadline = self.postponed(window, first);
+            // Behind large results, a call waits for the link, and not for a busy cluster.
+            match limit.sizes.lock().advanced {
+                Some(at) if self.timeout_round_trips > 0 => deadline.max(at + self.timeout),
+                _ => deadline,
             }
         };
-        Some(CallPermit { limit: self, permit })
+        let permit = limit.enter(|| self.extended(deadline())).await.ok_or(ClientError::Busy)?;
+        Ok((permit, deadline()))
     }
 }
 
@@ -77,6 +107,9 @@ impl CallPermit<'_> {
     pub(super) fn finish(self, result_bytes: usize) {
         let CallPermit { limit, permit } = self;
         let mut sizes = limit.sizes.lock();
+        if result_bytes >= LARGE_RESULT_BYTES {
+            sizes.advanced = Some(Instant::now());
+        }
         let earlier = sizes.expected_result.unwrap_or(result_bytes);
         let expected = (earlier * (SMOOTHING - 1) + result_bytes) / SMOOTHING;
         sizes.expected_result = Some(expected);
@@ -96,15 +129,12 @@ impl CallPermit<'_> {
 
 #[cfg(test)]
 mod tests {
-    use futures_util::FutureExt;
-
     use super::*;
 
-    #[tokio::test(start_paused = true)]
-    async fn the_number_of_calls_follows_the_size_of_their_results() {
+    #[test]
+    fn the_number_of_calls_follows_the_size_of_their_results() {
         let limit = ResultLimit::new(1024, 1);
-        let enter = || limit.enter(Instant::now).now_or_never().flatten();
-        let fill = || std::iter::from_fn(enter).collect::<Vec<_>>();
+        let fill = || std::iter::from_fn(|| limit.try_enter()).collect::<Vec<_>>();
         let calls_after = |result_bytes| {
             for _ in 0..10 {
                 for call in fill() {

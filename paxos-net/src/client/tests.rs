@@ -12,9 +12,10 @@ use paxos_core::internal::{ClusterId, Outcome, Synced};
 use paxos_core::{IdempotencyKey, KeyLimits, Message, NodeId, SessionId};
 use tokio::sync::oneshot;
 use tokio::task::{JoinSet, yield_now};
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use super::calls::{BOXED_REPEATS, attempt_time};
+use super::result_limit::ResultLimit;
 use super::wire::Dialer;
 use super::{Client, ClientConfig, ClientError};
 use crate::endpoint::Endpoint;
@@ -128,6 +129,25 @@ fn node_and_credentials(service: Arc<StoringService>) -> (Endpoint, Credentials)
     })
     .unwrap();
     (endpoint, issued(Identity::client(CLUSTER, "ada").unwrap()))
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_adaptive_timeout_leaves_out_the_wait_behind_large_results() {
+    let (_, _endpoint, exact) = node_and_client(1);
+    let adaptive = exact.clone().with_adaptive_timeout(ClientConfig::TIMEOUT_ROUND_TRIPS);
+    for (client, result_bytes, is_busy) in
+        [(&adaptive, 1 << 20, false), (&adaptive, 16, true), (&exact, 1 << 20, true)]
+    {
+        let limit = ResultLimit::new(1, 1);
+        let call = async || {
+            let (permit, deadline) = client.enter(&limit, 0).await?;
+            sleep(client.timeout() / 2).await;
+            permit.finish(result_bytes);
+            Ok::<_, ClientError>(Instant::now() < deadline)
+        };
+        let (_, _, third) = tokio::join!(biased; call(), call(), call());
+        assert_eq!(third, if is_busy { Err(ClientError::Busy) } else { Ok(true) });
+    }
 }
 
 #[derive(Debug)]
