@@ -62,7 +62,7 @@ struct Index {
     fixed_bytes: Option<u64>,
     state_bytes: u64,
     needed_bytes: u64,
-    /// The space that the state has not needed at the last review; 0 before the first one.
+    /// The space that the state did not need when it was last measured; 0 before that.
     spare_bytes: u64,
     /// `None` if memory has the whole untrimmed log.
     slots: Option<SlotIndex>,
@@ -156,7 +156,7 @@ impl RetainedLog {
         self.0.lock().fixed_bytes = Some(bytes);
     }
 
-    /// By how many bytes the log could grow after its last trim.
+    /// By how many bytes the log could grow after its last trim or its last new segment.
     pub(crate) fn spare_bytes(&self) -> u64 {
         self.0.lock().spare_bytes
     }
@@ -227,14 +227,18 @@ impl RetainedLog {
             Some(bytes) => index.first_within(bytes),
             None => held.fold(index.first_within(index.state_bytes / 2), Slot::min),
         };
-        let space = free_bytes.map_or(0, |free| free.saturating_add(index.backlog(Slot(0))));
-        index.spare_bytes = space.saturating_sub(index.needed_bytes);
+        let space = index.on_free_space(free_bytes);
         let mut room = index.spare_bytes / 2;
         if index.holds.keys().any(|reader| matches!(reader, LogReaderId::Peer(_))) {
             room = room.max(TRANSFER_BYTES_MIN.min(space / 8));
         }
         let fitting = index.first_within(room);
         index.first = index.first.max(wanted.max(fitting).min(trimmed));
+    }
+
+    /// Other programs can fill the disk between two reviews. `None`: the disk is full.
+    pub(super) fn on_free_space(&self, free_bytes: Option<u64>) {
+        self.0.lock().on_free_space(free_bytes);
     }
 
     /// No reader can pass a slot below this one.
@@ -292,6 +296,13 @@ impl RetainedLog {
 }
 
 impl Index {
+    /// Returns the space that would be free without the retained log.
+    fn on_free_space(&mut self, free_bytes: Option<u64>) -> u64 {
+        let space = free_bytes.map_or(0, |free| free.saturating_add(self.backlog(Slot(0))));
+        self.spare_bytes = space.saturating_sub(self.needed_bytes);
+        space
+    }
+
     fn released(&self) -> impl DoubleEndedIterator<Item = &IndexedSegment> {
         self.segments.range(..self.first_of_log).map(|(_, segment)| segment)
     }

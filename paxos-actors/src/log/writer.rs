@@ -589,6 +589,7 @@ impl Log {
         self.next = self.spares.pop().unwrap_or_else(|| NEXT.to_owned());
         let size = self.segment_bytes();
         self.disk.prepare(&self.next, size);
+        self.retained.on_free_space(self.free_bytes());
     }
 
     fn idle_removals_max(&self) -> usize {
@@ -596,8 +597,12 @@ impl Log {
     }
 
     fn review_retained(&self) {
-        let free_bytes = (!self.full).then(|| self.disk.free_bytes().unwrap_or(u64::MAX));
-        self.retained.review(self.state.trimmed, self.first, free_bytes);
+        self.retained.review(self.state.trimmed, self.first, self.free_bytes());
+    }
+
+    /// `None`: the disk is full.
+    fn free_bytes(&self) -> Option<u64> {
+        (!self.full).then(|| self.disk.free_bytes().unwrap_or(u64::MAX))
     }
 
     /// Renames the released segments that are retained. A start would remove them otherwise.

@@ -26,6 +26,10 @@ const COMMON_ROUNDS: u64 = 16;
 /// A node skips rounds only if its disk has room for this many intervals of further log.
 const SPARE_INTERVALS: u64 = 8;
 
+/// After a follower has waited for its disk, it replays in its turns for this many rounds. It must
+/// not do so for ever, because only its live state shows whether it differs from its peers.
+const SLOW_ROUNDS: u64 = 8;
+
 /// The rounds in which a follower encodes a large state. With two groups that alternate, the
 /// followers do not all pause at once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -71,6 +75,8 @@ pub struct SnapshotSchedule {
     /// The multiple of the interval that the log has passed at that slot, in bytes. It stays until
     /// the next snapshot is irregular.
     passed: Option<u64>,
+    /// No regular snapshot below this multiple is encoded from a large live state.
+    replays_below: u64,
     /// Whether a snapshot of unknown size has replaced the state since the last own one.
     is_restored: bool,
     small_bytes: Option<u64>,
@@ -95,6 +101,7 @@ impl SnapshotSchedule {
             regular: 0,
             regular_bytes: 0,
             passed: None,
+            replays_below: 0,
             is_restored: false,
             small_bytes: Some(SMALL_BYTES),
             new_memory: 0,
@@ -227,10 +234,20 @@ impl SnapshotSchedule {
         let round_bytes = self.round_bytes();
         let has_turn = |turn| {
             self.passed.is_none_or(|passed| {
-                passed.is_multiple_of(round_bytes) && turn == Turn::of(passed / round_bytes)
+                passed >= self.replays_below
+                    && passed.is_multiple_of(round_bytes)
+                    && turn == Turn::of(passed / round_bytes)
             })
         };
         self.has_small_state() || turn.is_some_and(has_turn)
+    }
+
+    /// The replica has waited long for the disk while it encoded its live state.
+    pub fn on_slow_disk(&mut self) {
+        if let Some(passed) = self.passed {
+            self.replays_below =
+                passed.saturating_add(self.round_bytes().saturating_mul(SLOW_ROUNDS));
+        }
     }
 
     /// Whether the newest snapshot suggests that the state is encoded quickly.
@@ -372,6 +389,22 @@ mod tests {
         assert_eq!(of(Some(Turn::Even)), [(4, true), (8, true)]);
         assert_eq!(of(Some(Turn::Odd)), [(2, true), (6, true)]);
         assert_eq!(of(None), [(2, false), (4, false), (6, false), (8, false)]);
+    }
+
+    #[test]
+    fn a_follower_with_a_slow_disk_encodes_its_live_state_only_in_each_fourth_turn() {
+        let mut schedule = SnapshotSchedule::new(SLOT_BYTES, 1).with_small_state(Some(0));
+        let mut live = Vec::new();
+        for slot in 1..=40 {
+            schedule.add(Slot(slot), &Value::Noop, &genesis());
+            schedule.align(Some(slot * SLOT_BYTES));
+            if due(&mut schedule).is_some() && schedule.encodes_live_state(Some(Turn::Even)) {
+                live.push(slot);
+                schedule.on_slow_disk();
+            }
+            schedule.on_stored(1);
+        }
+        assert_eq!(live, [4, 20, 36]);
     }
 
     #[test]

@@ -32,8 +32,6 @@ pub(crate) enum LiveState {
         end: Slot,
         bytes: u64,
         from: PipeReader,
-        /// Whether the store replays the values instead if the encoding ends early.
-        may_replay: bool,
     },
 }
 
@@ -140,15 +138,8 @@ impl SnapshotStore {
             LiveState::Encoded { end, state } => {
                 self.write(*end, state.len() as u64, &mut |to| to.write_all(state))
             }
-            LiveState::Piped { end, bytes, from, may_replay } => {
-                let draft = self.write(*end, *bytes, &mut |to| io::copy(&mut *from, to).map(drop));
-                if *may_replay && matches!(draft.written, Err(DraftError::Unreadable(_))) {
-                    tracing::info!(target: LOG_TARGET, "the disk is slow, replaying the log");
-                    *live = LiveState::Unused;
-                    self.files().remove_unfinished()?;
-                    return self.draft(values, live);
-                }
-                draft
+            LiveState::Piped { end, bytes, from } => {
+                self.write(*end, *bytes, &mut |to| io::copy(&mut *from, to).map(drop))
             }
         };
         Ok(Some(draft))

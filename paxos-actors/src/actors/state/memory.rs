@@ -2,6 +2,7 @@
 
 use std::sync::mpsc::sync_channel;
 use std::thread;
+use std::time::Duration;
 
 use actix::Recipient;
 use paxos_core::internal::{Manifest, Restored, SnapshotSchedule, StateHash};
@@ -16,7 +17,7 @@ use crate::log::Snapshots;
 use crate::runtime::failure::Failure;
 use crate::runtime::messages::{ApplyInput, SnapshotInput, SnapshotRequest};
 use crate::runtime::router::{STACK_BYTES, SharedRouter};
-use crate::runtime::service::pipe::{ImpatientWriter, pipe};
+use crate::runtime::service::pipe::pipe;
 use crate::runtime::service::{AnyReplica, ApplyError, BoxedReplica};
 
 /// A state with a longer encoding is large: a further copy of it would matter.
@@ -24,6 +25,9 @@ const LARGE_BYTES: u64 = 8 << 20;
 
 /// A live state of up to this size is encoded into memory, so that no replica waits for a disk.
 const BUFFERED_BYTES_MAX: u64 = 64 << 20;
+
+/// A disk is slow if the replica has waited longer than this for it during one snapshot.
+const DISK_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// It has no state of its own, so the apply actor and the snapshot store each get a copy.
 #[derive(Clone)]
@@ -90,9 +94,13 @@ impl MemoryStore {
         hashed.recv().ok()?.filter(|_| is_complete)
     }
 
-    /// Begins a snapshot of the live state. With `may_replay`, the previous snapshot leads to this
-    /// state too, and the replica does not wait for a slow disk.
-    fn save_live(&self, replica: &dyn AnyReplica, values: Vec<(Slot, Value)>, may_replay: bool) {
+    /// Begins a snapshot of the live state.
+    fn save_live(
+        &self,
+        replica: &dyn AnyReplica,
+        values: Vec<(Slot, Value)>,
+        schedule: &mut SnapshotSchedule,
+    ) {
         let end = replica.next();
         let encoder = replica.snapshot_encoder();
         if let Some(jobs) = &self.jobs
@@ -100,13 +108,12 @@ impl MemoryStore {
             && encoder.bytes() > BUFFERED_BYTES_MAX
         {
             let (mut to, from) = pipe();
-            let live = LiveState::Piped { end, bytes: encoder.bytes(), from, may_replay };
+            let live = LiveState::Piped { end, bytes: encoder.bytes(), from };
             jobs.do_send(StoreJob(Box::new(|store| store.create(values, live))));
             // The store notices an incomplete state, and handles its own errors.
-            if may_replay {
-                encoder.write(&mut ImpatientWriter::new(to)).ok();
-            } else {
-                encoder.write(&mut to).ok();
+            encoder.write(&mut to).ok();
+            if to.waited() > DISK_WAIT_MAX {
+                schedule.on_slow_disk();
             }
             return;
         }
@@ -157,9 +164,9 @@ impl StateStore for MemoryStore {
         if !uses_live_state {
             self.router.send_to_snapshot_store(SnapshotInput::Create { values, state: None });
         } else if schedule.has_small_state() {
-            self.save_live(replica, values, !needs_live_state);
+            self.save_live(replica, values, schedule);
         } else {
-            self.pause_for(|| self.save_live(replica, values, !needs_live_state));
+            self.pause_for(|| self.save_live(replica, values, schedule));
         }
         Ok(())
     }

@@ -14,11 +14,11 @@ const PART_BYTES: usize = 64 << 10;
 /// With this many unread parts, the writer waits.
 const PARTS_MAX: usize = 32;
 
-/// An [`ImpatientWriter`] always waits this long in total.
-const PATIENCE: Duration = Duration::from_secs(1);
-
 /// Fails once the reader is dropped.
-pub(crate) struct PipeWriter(SyncSender<Vec<u8>>);
+pub(crate) struct PipeWriter {
+    parts: SyncSender<Vec<u8>>,
+    waited: Duration,
+}
 
 /// Ends once the writer is dropped.
 pub(crate) struct PipeReader {
@@ -26,46 +26,28 @@ pub(crate) struct PipeReader {
     part: Cursor<Vec<u8>>,
 }
 
-/// Fails once it has waited for its reader longer than its caller has worked, plus [`PATIENCE`].
-pub(crate) struct ImpatientWriter {
-    to: PipeWriter,
-    began: Instant,
-    waited: Duration,
-}
-
 pub(crate) fn pipe() -> (PipeWriter, PipeReader) {
     let (sender, parts) = sync_channel(PARTS_MAX);
-    (PipeWriter(sender), PipeReader { parts, part: Cursor::default() })
+    (
+        PipeWriter { parts: sender, waited: Duration::ZERO },
+        PipeReader { parts, part: Cursor::default() },
+    )
+}
+
+impl PipeWriter {
+    /// How long it has waited for its reader in total.
+    pub(crate) fn waited(&self) -> Duration {
+        self.waited
+    }
 }
 
 impl Write for PipeWriter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let Some(part) = bytes.chunks(PART_BYTES).next() else { return Ok(0) };
-        self.0.send(part.to_vec()).map_err(|_| io::ErrorKind::BrokenPipe)?;
+        let began = Instant::now();
+        self.parts.send(part.to_vec()).map_err(|_| io::ErrorKind::BrokenPipe)?;
+        self.waited += began.elapsed();
         Ok(part.len())
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
-    }
-}
-
-impl ImpatientWriter {
-    pub(crate) fn new(to: PipeWriter) -> Self {
-        ImpatientWriter { to, began: Instant::now(), waited: Duration::ZERO }
-    }
-}
-
-impl Write for ImpatientWriter {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let before = Instant::now();
-        let worked = (before - self.began).saturating_sub(self.waited);
-        if self.waited > worked + PATIENCE {
-            return Err(io::ErrorKind::TimedOut.into());
-        }
-        let written = self.to.write(bytes);
-        self.waited += before.elapsed();
-        written
     }
 
     fn flush(&mut self) -> io::Result<()> {

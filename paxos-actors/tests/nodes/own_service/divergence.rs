@@ -277,7 +277,7 @@ async fn keep(cluster: &Cluster, node: u64) -> Vec<KeepProgress> {
     seen
 }
 
-/// A state that is too large for a whole encoding in memory, with a number that differs.
+/// A state that is too large for a further copy in memory, with a number that differs.
 #[derive(Default, Serialize, Deserialize)]
 struct Raffle {
     padding: String,
