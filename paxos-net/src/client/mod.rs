@@ -199,6 +199,8 @@ struct InFlight {
     in_sessions: ResultLimit,
     with_keys: ResultLimit,
     queries: ResultLimit,
+    /// They need no quorum, so they must not wait behind queries that do.
+    stale_queries: ResultLimit,
 }
 
 impl InFlight {
@@ -207,6 +209,7 @@ impl InFlight {
             in_sessions: ResultLimit::new(sessions_max, connections),
             with_keys: ResultLimit::new(usize::MAX, connections),
             queries: ResultLimit::new(usize::MAX, connections),
+            stale_queries: ResultLimit::new(usize::MAX, connections),
         }
     }
 }
@@ -543,7 +546,9 @@ impl Client {
 
     /// The answer may have the prefix of a failure.
     async fn ask_query(&self, query: Bytes, level: ReadLevel) -> Result<Read<Bytes>, ClientError> {
-        let (permit, deadline) = self.enter(&self.inner.in_flight.queries, query.len()).await?;
+        let InFlight { queries, stale_queries, .. } = &self.inner.in_flight;
+        let limit = if level == ReadLevel::Stale { stale_queries } else { queries };
+        let (permit, deadline) = self.enter(limit, query.len()).await?;
         let next = Slot(self.inner.newest_read.load(Ordering::Relaxed));
         let mut call = Call::Query { query, level, next };
         let mut answer = self.ask(&call, deadline).await;
@@ -626,20 +631,26 @@ impl Client {
     }
 
     async fn close_within(&self, sessions: Vec<SessionId>, wait: Duration) {
-        let closing = self.begin_closing(sessions);
+        let closing = self.begin_closing(sessions, Instant::now() + self.close_timeout());
         // On a busy machine, a short wait could otherwise end before the requests are sent.
         yield_now().await;
         timeout(wait, closing.join_all()).await.ok();
     }
 
-    /// Each task returns its session if that may still be open.
-    fn begin_closing(&self, sessions: Vec<SessionId>) -> JoinSet<Option<SessionId>> {
-        let deadline = Instant::now() + self.close_timeout();
+    /// Each task returns its session if a later attempt may be needed.
+    fn begin_closing(
+        &self,
+        sessions: Vec<SessionId>,
+        deadline: Instant,
+    ) -> JoinSet<Option<SessionId>> {
         let mut closing = JoinSet::new();
         for session in sessions {
             let client = self.clone();
             let call = Call::Operate(Operation::Close { session });
-            closing.spawn(async move { client.ask(&call, deadline).await.err().map(|_| session) });
+            closing.spawn(async move {
+                let failed = client.ask(&call, deadline).await.err()?;
+                failed.error.may_be_temporary().then_some(session)
+            });
         }
         closing
     }

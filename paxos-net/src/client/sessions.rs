@@ -22,6 +22,10 @@ const IDLE_KEPT: usize = 64;
 /// The pause between two rounds in which a client closes sessions.
 const CLOSING_INTERVAL: Duration = Duration::from_secs(1);
 
+/// A round closes at most this many sessions, so that most requests of a connection stay free for
+/// calls, also while the cluster does not answer.
+const CLOSES_PER_ROUND: usize = 128;
+
 /// Further idle sessions are closed if no command has needed them for this many rounds.
 const IDLE_ROUNDS: u32 = 5;
 
@@ -79,7 +83,8 @@ impl SessionPool {
             sessions.closer = None;
             return None;
         }
-        Some(std::mem::take(&mut sessions.surplus))
+        let kept = sessions.surplus.len().saturating_sub(CLOSES_PER_ROUND);
+        Some(sessions.surplus.split_off(kept))
     }
 }
 
@@ -159,7 +164,7 @@ async fn close_surplus(client: Weak<Inner>) {
         let Some(inner) = client.upgrade().filter(|inner| !inner.is_closed()) else { return };
         let Some(surplus) = inner.sessions.next_round() else { return };
         let client = Client::of(inner, ClientConfig::TIMEOUT);
-        let mut closing = client.begin_closing(surplus);
+        let mut closing = client.begin_closing(surplus, client.deadline());
         while let Some(Ok(still_open)) = closing.join_next().await {
             client.inner.sessions.0.lock().surplus.extend(still_open);
         }

@@ -74,3 +74,19 @@ async fn a_burst_of_large_answers_is_postponed_and_keeps_the_connection() {
     let report = endpoint.report();
     assert!(report.busy > 0 && report.slow_clients == 0, "{report:?}");
 }
+
+#[tokio::test]
+async fn a_stale_read_does_not_wait_behind_reads_that_need_a_quorum() {
+    let (world, stub, endpoint) = one_node();
+    let client = world.client(&[(1, &endpoint)]).with_timeout(Duration::from_mins(5));
+    stub.set_behavior(Behavior::Hold);
+    let mut calls = JoinSet::new();
+    for _ in 0..100 {
+        let client = client.clone();
+        calls.spawn(async move { client.query_as::<Sum>(&(), ReadLevel::Linearizable).await });
+    }
+    until("the first reads are in flight", || stub.held.lock().len() >= 64).await;
+    stub.set_behavior(Behavior::Answer);
+    let impatient = client.with_timeout(Duration::from_secs(30));
+    assert_eq!(impatient.query_as::<Sum>(&(), ReadLevel::Stale).await.unwrap().answer, 0);
+}

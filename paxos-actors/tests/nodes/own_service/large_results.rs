@@ -195,11 +195,11 @@ async fn a_thousand_readers_of_long_answers_succeed_through_every_kind_of_node()
         for _ in 0..1024 {
             let client = cluster.via(node).clone().with_timeout(Duration::from_mins(5));
             readers.spawn(async move {
-                let read = client.query_as::<Texts>(&20_000, ReadLevel::Linearizable).await;
+                let read = client.query_as::<Texts>(&50_000, ReadLevel::Linearizable).await;
                 read.map(|read| read.answer.len())
             });
         }
-        assert_eq!(readers.join_all().await, vec![Ok(20_000); 1024]);
+        assert_eq!(readers.join_all().await, vec![Ok(50_000); 1024]);
     }
     cluster.stop_all().await;
 }
