@@ -19,4 +19,5 @@ mod restores;
 mod slow_snapshots;
 mod streamed_forms;
 mod timers;
+mod turns;
 mod upgrades;

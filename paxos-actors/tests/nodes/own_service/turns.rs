@@ -1,0 +1,94 @@
+//! Regular snapshots find a replica that differs, although each follower skips half of them.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use paxos_core::{Context, Encoding, NodeId, ReadLevel, StateMachine};
+use serde::{Deserialize, Serialize};
+
+use super::fixtures::Cluster;
+use crate::support::until;
+
+/// A large state. A query changes what later commands add on that replica, but no reply.
+#[derive(Default, Serialize, Deserialize)]
+struct Bribed {
+    padding: String,
+    sum: u64,
+    #[serde(skip)]
+    bonus: AtomicU64,
+}
+
+impl StateMachine for Bribed {
+    const NAME: &'static str = "service";
+    const ENCODING: Encoding = Encoding::Compact;
+    /// It only fills the log.
+    type Command = String;
+    type Reply = ();
+    type Query = ();
+    type Answer = ();
+
+    fn apply(&mut self, _: &mut Context<'_>, _: String) {
+        self.padding = "x".repeat(300_000);
+        self.sum += self.bonus.load(Ordering::Relaxed);
+    }
+
+    fn query(&self, (): ()) {
+        self.bonus.store(1, Ordering::Relaxed);
+    }
+}
+
+/// Node 1 leads, and these nodes have begun to differ from a replay.
+async fn bribed(nodes: &[u64]) -> Cluster {
+    let cluster = Cluster::started::<Bribed>(3).await;
+    cluster.transfer_leadership(1).await;
+    fill_log(&cluster, 1).await;
+    cluster.catch_up().await;
+    for node in 1..=3 {
+        cluster.snapshot(node).await;
+    }
+    for node in nodes {
+        cluster.via(*node).query_as::<Bribed>(&(), ReadLevel::Stale).await.unwrap();
+    }
+    fill_log(&cluster, 1).await;
+    cluster
+}
+
+/// Writes a quarter of a round.
+async fn fill_log(cluster: &Cluster, via: u64) {
+    cluster.run::<Bribed>(via, "x".repeat(40_000)).await;
+}
+
+async fn assert_stops(cluster: Cluster, odd: u64, leader: u64) {
+    until("the odd replica has stopped", async || {
+        fill_log(&cluster, leader).await;
+        let status = cluster.admin.status(NodeId(leader)).await;
+        status.is_ok_and(|status| status.differing == [NodeId(odd)])
+    })
+    .await;
+    cluster.stop_all().await;
+}
+
+#[actix_rt::test]
+async fn an_odd_follower_of_either_group_stops() {
+    for odd in [2, 3] {
+        assert_stops(bribed(&[odd]).await, odd, 1).await;
+    }
+}
+
+#[actix_rt::test]
+async fn an_odd_leader_stops_once_it_follows() {
+    let cluster = bribed(&[1]).await;
+    cluster.transfer_leadership(2).await;
+    assert_stops(cluster, 1, 2).await;
+}
+
+#[actix_rt::test]
+async fn an_odd_replay_on_the_leader_raises_an_alarm() {
+    let cluster = bribed(&[1, 2, 3]).await;
+    until("the alarm is raised", async || {
+        fill_log(&cluster, 1).await;
+        let alarms = cluster.admin.status(NodeId(1)).await.map(|status| status.alarms);
+        alarms.unwrap_or_default().iter().any(|alarm| alarm.contains("the states of node"))
+    })
+    .await;
+    cluster.stop_all().await;
+}
