@@ -406,8 +406,8 @@ impl Client {
     #[doc(hidden)]
     pub async fn execute(&self, command: Bytes) -> Result<Bytes, ClientError> {
         let _call = self.begin_call()?;
-        let limit = &self.inner.in_flight.in_sessions;
-        let (permit, deadline) = self.enter(limit, command.len()).await?;
+        let (permit, deadline) =
+            self.enter(&self.inner.in_flight.in_sessions, command.len()).await?;
         // Under overload most commands wait, and their new memory costs more than this allocation.
         let reply = Box::pin(self.run_in_session(command, deadline)).await?;
         permit.finish(reply.len());

@@ -67,18 +67,11 @@ impl ResultLimit {
     fn try_enter(&self) -> Option<CallPermit<'_>> {
         Some(CallPermit { limit: self, permit: self.permits.try_acquire().ok()? })
     }
-
-    /// Waits for a permit. Returns `None` if there is none in time for an answer by the deadline.
-    async fn enter(&self, deadline: impl Fn() -> Instant) -> Option<CallPermit<'_>> {
-        let answer_time = deadline().saturating_duration_since(Instant::now()) / TIME_PARTS;
-        let last_start = || deadline() - answer_time;
-        let permit = within_moving(&last_start, pin!(self.permits.acquire())).await?.ok()?;
-        Some(CallPermit { limit: self, permit })
-    }
 }
 
 impl Client {
-    /// Waits until a call of this size may begin, and returns its deadline.
+    /// Waits until a call of this size may begin, and returns its deadline. Fails if too little
+    /// time would be left for an answer.
     pub(super) async fn enter<'a>(
         &self,
         limit: &'a ResultLimit,
@@ -88,17 +81,21 @@ impl Client {
         if let Some(permit) = limit.try_enter() {
             return Ok((permit, first));
         }
-        let window = self.inner.windows.of_size(bytes);
-        let deadline = || {
-            let deadline = self.postponed(window, first);
-            // Behind large results, a call waits for the link, and not for a busy cluster.
-            match limit.sizes.lock().advanced {
-                Some(at) if self.timeout_round_trips > 0 => deadline.max(at + self.timeout),
-                _ => deadline,
-            }
-        };
-        let permit = limit.enter(|| self.extended(deadline())).await.ok_or(ClientError::Busy)?;
-        Ok((permit, deadline()))
+        let answer_time = self.timeout() / TIME_PARTS;
+        let last_start = move || self.extended(self.queued(limit, bytes, first)) - answer_time;
+        let acquired = within_moving(&last_start, pin!(limit.permits.acquire())).await;
+        let permit = acquired.and_then(Result::ok).ok_or(ClientError::Busy)?;
+        Ok((CallPermit { limit, permit }, self.queued(limit, bytes, first)))
+    }
+
+    /// The deadline of a call that has waited for a permit. Behind large results, it has waited for
+    /// the link, and not for a busy cluster.
+    fn queued(&self, limit: &ResultLimit, bytes: usize, first: Instant) -> Instant {
+        let deadline = self.postponed(self.inner.windows.of_size(bytes), first);
+        match limit.sizes.lock().advanced {
+            Some(at) if self.timeout_round_trips > 0 => deadline.max(at + self.timeout),
+            _ => deadline,
+        }
     }
 }
 

@@ -204,21 +204,21 @@ async fn sec15_requests_beyond_the_limit_of_a_connection_are_refused_as_busy() {
     let address = endpoint.local_addr().unwrap().to_string();
     let deadline = Instant::now() + Duration::from_secs(30);
     let wire = Arc::new(dialer.dial(NodeId(1), &[address], deadline, None).await.unwrap());
-    assert_eq!(wire.welcome().requests, 256);
+    assert_eq!(wire.welcome().requests, 1024);
 
     let mut calls = JoinSet::new();
-    for _ in 0..1000 {
+    for _ in 0..2000 {
         let wire = wire.clone();
         let timeout = Duration::from_secs(30);
         calls.spawn(async move { wire.call(Call::Status, timeout).await.unwrap().response });
     }
-    for _ in 0..1000 - 256 {
+    for _ in 0..2000 - 1024 {
         let response = calls.join_next().await.unwrap().unwrap();
         assert_eq!(response, Response::Refused(Refused::Busy));
     }
-    assert_eq!(endpoint.report().busy, 1000 - 256);
+    assert_eq!(endpoint.report().busy, 2000 - 1024);
     let stored = std::mem::take(&mut *service.0.lock());
-    assert_eq!(stored.len(), 256);
+    assert_eq!(stored.len(), 1024);
     let why = Unavailable::default();
     for (caller, request) in stored {
         assert_eq!(&*caller.identity, "client/ada");
