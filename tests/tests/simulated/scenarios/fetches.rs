@@ -12,6 +12,8 @@ use super::{clusters_with, millis, seconds};
 fn slowly(plan: Plan) -> Plan {
     let mut plan = plan;
     plan.settings.snapshots.every_bytes = 20_000;
+    // Otherwise the nodes would skip rounds, and still have the log.
+    plan.direct_snapshots = true;
     let (chunk_bytes, bytes_per_second, progress_timeout) = (32, 100, seconds(2));
     plan.settings.snapshot_sync = SnapshotSyncOptions {
         chunk_bytes,

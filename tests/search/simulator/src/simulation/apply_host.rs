@@ -21,6 +21,8 @@ pub(super) enum ReplicaOutput {
     Applier(ApplyOutput),
     /// A snapshot is due after these values. It has the live state, or is rebuilt from them.
     Snapshot(Vec<(Slot, Value)>, Option<EncodedState>),
+    /// The node makes no regular snapshot below this slot.
+    SkippedBelow(Slot),
 }
 
 /// What the commands of a slot have done, in a run with failing commands.
@@ -215,15 +217,18 @@ impl StateStore for SimulatedHost<'_> {
         if let Some((slot, value)) = self.new_slot.take() {
             self.bug.on_scheduled(schedule, replica, slot, &value);
         }
-        schedule.skip_round(self.upkeep.turn, u64::MAX);
         // A starting node begins no snapshot.
-        if self.forks.is_some()
-            && let Some(values) = schedule.due()
-        {
+        if self.forks.is_none() || !schedule.is_due() {
+            return Ok(());
+        }
+        schedule.skip_round(self.upkeep.turn, u64::MAX);
+        if let Some(values) = schedule.due() {
             let is_current = values.last().is_none_or(|(last, _)| last.next() == replica.next());
             let is_direct = is_current && schedule.encodes_live_state(self.upkeep.turn);
             let state = is_direct.then(|| EncodedState::of(replica));
             self.outputs.push_back(ReplicaOutput::Snapshot(values, state));
+        } else {
+            self.outputs.push_back(ReplicaOutput::SkippedBelow(replica.next()));
         }
         Ok(())
     }

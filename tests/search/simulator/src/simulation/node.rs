@@ -104,6 +104,8 @@ pub struct Running {
     pub(super) drops_for_snapshots: Vec<CommandPlace>,
     /// The snapshot in progress.
     pub(super) due_snapshot: Option<DueSnapshot>,
+    /// It has skipped the regular snapshots of a large state below this slot.
+    pub(super) skipped_below: Slot,
     /// Its snapshots.
     pub snapshots: Snapshots,
     /// The snapshot of the last fetched chunk.
@@ -236,6 +238,7 @@ impl Running {
             is_starting: true,
             drops_for_snapshots: Vec::new(),
             due_snapshot: None,
+            skipped_below: Slot::FIRST,
             snapshots,
             fetching: None,
             learner_restored: None,

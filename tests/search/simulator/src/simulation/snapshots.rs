@@ -68,7 +68,8 @@ impl World<'_> {
         if let Some(((first, _), (last, _))) = values.first().zip(values.last()) {
             if is_checked {
                 let interval = self.plan.settings.snapshots.every_bytes;
-                self.timeline.check_snapshot(*first, *last, interval)?;
+                let first = running.skipped_below.max(*first);
+                self.timeline.check_snapshot(first, *last, interval)?;
             }
             is_current = last.next() == running.replica().next();
         }

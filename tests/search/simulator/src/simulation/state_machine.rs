@@ -158,6 +158,10 @@ impl World<'_> {
         {
             let output = match output {
                 ReplicaOutput::Applier(output) => output,
+                ReplicaOutput::SkippedBelow(slot) => {
+                    running.skipped_below = slot;
+                    continue;
+                }
                 ReplicaOutput::Snapshot(values, state) => {
                     self.schedule_snapshot(node, values, state)?;
                     continue;
