@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use paxos_net::{Client, ClientError};
+use paxos_net::{Client, ClientConfig, ClientError};
 use paxos_virtual::{Cluster, PaddedAdd, PaddedSum, address_of, address_of_client};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
@@ -64,7 +64,8 @@ fn calls_beyond_the_call_limit_are_refused_at_once() {
 #[test]
 fn a_long_queue_for_sessions_causes_no_unknown_outcomes() {
     with_stable_leader(50 * MS, async |cluster| {
-        let client = cluster.client_with_timeout(0, None, 800 * MS).unwrap();
+        let limited = |config| ClientConfig { sessions_max: 64, timeout: 800 * MS, ..config };
+        let client = cluster.client_with(0, limited).unwrap();
         assert!(offer_twice_the_capacity(&client).await >= 700 * MS);
     });
 }

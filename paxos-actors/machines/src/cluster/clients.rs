@@ -35,7 +35,20 @@ impl VirtualCluster {
         via: Option<NodeId>,
         timeout: Duration,
     ) -> Result<Client, String> {
-        self.client_of(number, credentials::of_client(number), via, timeout)
+        let via = via.and_then(|node| self.spec.file.address(node)).map(str::to_owned);
+        self.client_with(number, |config| ClientConfig { via, timeout, ..config })
+    }
+
+    /// Like [`Self::client`], with a changed configuration.
+    ///
+    /// # Errors
+    /// If the client cannot be created.
+    pub fn client_with(
+        &mut self,
+        number: u64,
+        change: impl FnOnce(ClientConfig) -> ClientConfig,
+    ) -> Result<Client, String> {
+        self.client_of(number, credentials::of_client(number), change)
     }
 
     /// Creates a client on its own host, with a certificate for an identity such as `client/ada`.
@@ -43,7 +56,7 @@ impl VirtualCluster {
     /// # Errors
     /// If no certificate can have this identity, or if the client cannot be created.
     pub fn client_as(&mut self, number: u64, identity: &str) -> Result<Client, String> {
-        self.client_of(number, credentials::of_identity(identity)?, None, ClientConfig::TIMEOUT)
+        self.client_of(number, credentials::of_identity(identity)?, |config| config)
     }
 
     /// The client within the process of a node, if the node is running. It needs no network.
@@ -58,7 +71,7 @@ impl VirtualCluster {
     pub fn admin(&mut self) -> Result<Client, String> {
         let admin = match self.admin.take() {
             Some(admin) => admin,
-            None => self.client_of(ADMIN, credentials::of_admin(), None, ClientConfig::TIMEOUT)?,
+            None => self.client_of(ADMIN, credentials::of_admin(), |config| config)?,
         };
         Ok(self.admin.insert(admin).clone())
     }
@@ -106,19 +119,14 @@ impl VirtualCluster {
         &mut self,
         number: u64,
         credentials: Credentials,
-        via: Option<NodeId>,
-        timeout: Duration,
+        change: impl FnOnce(ClientConfig) -> ClientConfig,
     ) -> Result<Client, String> {
         let network = Network {
             sockets: Arc::new(self.switch.host(address_of_client(number))),
             entropy: Entropy::seeded(self.random.draw()),
         };
-        let config = ClientConfig {
-            via: via.and_then(|node| self.spec.file.address(node)).map(str::to_owned),
-            patience: self.spec.patience,
-            timeout,
-            ..self.spec.file.client(credentials)
-        };
-        Client::new_on(config, &network).map_err(|error| error.to_string())
+        let config =
+            ClientConfig { patience: self.spec.patience, ..self.spec.file.client(credentials) };
+        Client::new_on(change(config), &network).map_err(|error| error.to_string())
     }
 }
