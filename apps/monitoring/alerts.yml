@@ -1,6 +1,5 @@
 # Alert rules for the nodes of a cluster. The job must have the name `paxos`.
-# A deprecated metric after `or` covers nodes of release 0.3.0 and earlier.
-# Each `runbook_url` is a path in the repository. docs/operate/monitoring.md turns them into URLs.
+# Each `runbook_url` is a path in the repository. Replace it by the URL of your manual.
 groups:
   - name: paxos
     rules:

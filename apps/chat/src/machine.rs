@@ -153,6 +153,9 @@ pub fn topic(room: &str) -> String {
 }
 
 /// The filters for the [`ChatEvent`] events of a room, whether it is public or private.
+///
+/// Each private room has a topic of its own, so that a later room of the same name cannot read its
+/// events. A member that watches only `topic(room)` gets no event and no error.
 pub fn topic_filters(room: &str) -> Vec<TopicFilter> {
     vec![TopicFilter::Exact(topic(room)), TopicFilter::Prefix(private_topic_prefix(room))]
 }

@@ -57,6 +57,9 @@ impl Laboratory {
     /// the interval of heartbeats. A larger value must make the detector wait longer. The
     /// laboratory sweeps `values`, and finds the one with the detection time of the others.
     ///
+    /// The report warns if no value gives that detection time, if outages do not end, or if the
+    /// detector is much slower in a cluster than in the replay.
+    ///
     /// # Panics
     /// If the name is taken, or is not 1 to 24 lowercase letters, digits and hyphens. If `values`
     /// is empty or not finite.

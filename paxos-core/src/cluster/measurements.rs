@@ -3,6 +3,16 @@
 //! Invariant: safety never depends on a measurement. Wrong values can only delay or hasten a
 //! repetition, a suspicion or a campaign. Each option of a role is the floor of its timer, and
 //! without measurements it is the timer.
+//!
+//! For example, with round trips of 140 ms and a mean deviation of 5 ms, the timeout of a link is
+//! 140 + 4 × 5 = 160 ms. The default options then give these timers:
+//!
+//! | timer | in one rack | on such links |
+//! |---|---|---|
+//! | a follower suspects a silent leader | 250 ms | 50 + 3 × 160 = 530 ms |
+//! | a leader without a quorum resigns | 250 ms | 250 + 3 × 140 = 670 ms |
+//! | the next candidate campaigns later | 100 ms | 2 × 140 = 280 ms |
+//! | a proposer repeats `Accept` | 100 ms | 2 × 160 = 320 ms |
 
 use std::collections::BTreeMap;
 use std::time::Duration;

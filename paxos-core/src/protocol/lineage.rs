@@ -10,6 +10,8 @@ use crate::base::version::VersionEnvelope;
 use crate::protocol::value::Value;
 
 /// The number of epochs that a lineage keeps. A change of leader usually adds two or three.
+/// Corrections of the date and of the lease add at most about two per day, so with a weekly change
+/// of leader these epochs last for 10 years. A node that has missed more must be replaced.
 pub(crate) const EPOCHS_MAX: usize = 16_384;
 
 /// The applied slots of a replica as a list of *epochs*, like the leader epochs of Kafka (KIP-101).

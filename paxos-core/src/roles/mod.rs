@@ -55,7 +55,7 @@
 //! propose values for the slots after them, up to the end of its window. Slots can be chosen in any
 //! order.
 //!
-//! `docs/learn/glossary.md` in the repository defines all other terms.
+//! `docs/learn/concepts.md` in the repository introduces the other terms.
 
 pub mod acceptor;
 pub(crate) mod assembly;

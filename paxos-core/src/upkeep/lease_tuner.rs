@@ -17,7 +17,8 @@ const GROW_AFTER: Duration = Duration::from_secs(1);
 const SHRINK_AFTER: Duration = Duration::from_secs(10);
 
 /// After this many changes in a short time, the lease shrinks only as far as one change per day
-/// allows. It can always grow.
+/// allows. It can always grow. Each change begins an epoch, and a snapshot keeps only a limited
+/// number of those. So a link that is slow for a minute in each hour must not use them up.
 const CHANGES_AT_ONCE: u32 = 8;
 
 /// The part of a node that finds [`LeaseChange::Measured`].

@@ -69,7 +69,7 @@ pub struct NodeView {
     /// `leads`, `down`, `cut off` if it reaches no quorum, `stopped` at a fork or as a former
     /// life, or else its role.
     pub state: &'static str,
-    /// Whether it answered.
+    /// Whether it answered. A node whose `state` is `stopped` answers too.
     pub up: bool,
     /// Why it did not answer.
     pub why: Option<String>,

@@ -15,7 +15,8 @@ pub const PRIVATE_ROOMS_MAX: usize = 32;
 pub const ROOMS_PER_CREATOR_MAX: usize = 8;
 
 /// Maximum number of deleted rooms that keep their last id. Beyond it, the one with the lowest id
-/// is forgotten. Old slots replay with this number, so it cannot change.
+/// is forgotten. Old slots replay with this number, so it cannot change. Every new room then
+/// begins above the ids of all forgotten rooms, and readers see the skipped ids as deleted.
 pub(crate) const DELETED_ROOMS_MAX: usize = 1_000;
 
 /// Maximum length of a name that an author has chosen, in bytes.

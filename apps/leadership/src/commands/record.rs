@@ -35,6 +35,10 @@ Examples:
 ///
 /// Each node reports when the heartbeats of its peers have arrived, so the link from this host adds
 /// no error. New members join the recording. Ctrl-C ends it early, and keeps it.
+///
+/// A restart of a node does not count as a silence of its links. A pause of the receiving process
+/// does, although a real detector discounts it. So the replay can show more mistakes than the
+/// cluster would make.
 #[derive(Args)]
 #[command(after_help = EXAMPLES)]
 pub struct RecordTrace {

@@ -38,6 +38,19 @@ Examples:
 ///
 /// Prints detection time, rate and duration of mistakes, and query accuracy over the range of each
 /// detector's parameter. It ends with lines for the cluster file, and with the limits of the trace.
+///
+/// The detection time lasts from a crash to the lasting suspicion. A mistake is the suspicion of a
+/// working sender on one link; a change of leader is rarer, because it needs a quorum. The query
+/// accuracy is the share of the time in which the detector is right. A gap of more than 60 s and
+/// 100 intervals counts as a stop of the sender, and is left out.
+///
+/// The file can be the output of ping on Linux, macOS, BSD, BusyBox or Windows, in any language. A
+/// ping crosses the link twice, so it shows about twice the loss of a heartbeat.
+///
+/// A CSV file needs a header with the column `rtt`, or with `received` and either `sequence` or
+/// `sent`. The name of a time ends with its unit, as in `rtt_ms`. A column `status` can mark the
+/// losses, and `from` and `to` can name the link. Without `rtt`, the detector `adaptive` is left
+/// out. The output names each assumption that it makes about the file.
 #[derive(Args)]
 #[command(after_help = EXAMPLES)]
 pub struct Replay {

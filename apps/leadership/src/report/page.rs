@@ -116,7 +116,9 @@ fn numbers_section(study: &Study<'_>) -> Markup {
         p {
             "Detection time and mistakes come from the replay, all else from the clusters. \
              Needless changes are elections and resignations in the scenarios without a faulty \
-             leader; those scenarios are harsher than daily life."
+             leader; those scenarios are harsher than daily life. An outage lasts from the crash \
+             to the first answer of the next leader. A rate that begins with < had no event, and \
+             is the end of its interval."
         }
         @if !scenarios.is_empty() {
             p {

@@ -21,6 +21,17 @@ const FILE_MIB_MAX: u64 = 1;
 pub struct NetworkOptions {
     /// one-rack, three-zones, three-regions, noisy-cloud, lossy-link, or a TOML file with values
     /// for each link; `report` takes the option several times
+    ///
+    /// The round trip is 0.2ms in one-rack, 1 to 2ms in three-zones, and 60 to 140ms in
+    /// three-regions. noisy-cloud has 2ms, and stalls of 40ms in one minute of ten. lossy-link has
+    /// 20ms and a loss of 10%; the others lose at most 0.1%. --rtt, --jitter and --loss replace
+    /// that value on every link.
+    ///
+    /// A file has `nodes`, values for all links, and a section `[[link]]` for each link that
+    /// differs, with its nodes as in `between = [1, 3]`. The values are `rtt`, `jitter`, `loss`,
+    /// `burst`, `stall` and `noisy_minutes`. With `burst`, the loss comes in periods of that
+    /// length. With `stall`, each direction stalls ten times a second, for that time on average.
+    /// It does so in the share `noisy_minutes` of all minutes, by default 10%.
     #[arg(long, value_name = "NAME|FILE")]
     network: Vec<String>,
     /// Number of nodes: 3 to 7 [default: 3]

@@ -9,6 +9,10 @@
 //!
 //! Its stdout is a socket to the supervisor. The guard writes a line for each [`GuardReport`], and
 //! reads a line for each new end of the ttl. The system closes the socket when the supervisor dies.
+//!
+//! If the guard dies, the supervisor kills the job. If both get SIGKILL at once, Linux kills at
+//! most the command itself. It does not even kill that if the command is set-user-ID or
+//! set-group-ID, has file capabilities, or has changed its user or group.
 
 use std::env;
 use std::ffi::OsStr;

@@ -45,7 +45,9 @@ Examples:
 ///
 /// The command gets PAXOS_LOCK_TOKEN, PAXOS_LOCK_NAME and PAXOS_LOCK_SESSION in its environment.
 /// It gets neither PAXOS_SECRET nor its file. In their place, it gets the credential of a client in
-/// PAXOS_CREDENTIAL_FILE, so that it can call `lock` too.
+/// PAXOS_CREDENTIAL_FILE, so that it can call `lock` too. The lock is then held under that
+/// identity, `client/lock-run`, except with --steal. A job that runs commands of an admin needs its
+/// own secret, and must unset that variable.
 ///
 /// The job is the command with all processes that it starts, also in other process groups and
 /// sessions. Processes that still run one second after the command has ended get SIGTERM, and
@@ -54,7 +56,8 @@ Examples:
 /// The lock is lost if no renewal was acknowledged for ttl minus grace. Each process of the job
 /// then gets SIGTERM, and SIGKILL at the end of the ttl. No other client can get the lock before
 /// that moment, unless an admin releases it. The exit code is then 76. If `lock run` is killed, its
-/// guard process stops the job in the same way.
+/// guard process stops the job in the same way. If the cluster reports that the session has ended,
+/// each process gets SIGKILL at once, because another client may hold the lock.
 ///
 /// If `lock run` itself is suspended (SIGSTOP, or a suspended machine), or killed together with its
 /// guard, the job is not stopped in time. Only the fencing token protects the resource then: the

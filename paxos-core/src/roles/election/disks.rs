@@ -6,6 +6,11 @@
 //! successor has a better disk.
 //!
 //! The evidence is [`Heartbeat::synced`].
+//!
+//! A stall is unusual once it has lasted twice as long as the recent slow writes of this node. On a
+//! fast disk, every stall is unusual. If writes have recently taken 3 s, a stall becomes unusual
+//! 7 s after the last write. The leadership can still move when all disks first become slow, if the
+//! disk of the leader begins earlier.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,5 +1,9 @@
 //! Runs a job as long as a lock is held: forwards signals, gives it the terminal, and stops all its
 //! processes when the command ends or the lock is lost.
+//!
+//! SIGTERM is sent only once, so that it does not interrupt a cleanup. A process that starts
+//! afterwards gets only SIGKILL. Below a program that forwards signals itself, such as `timeout`, a
+//! process can still get SIGTERM twice.
 
 mod job_control;
 
@@ -95,6 +99,10 @@ pub struct Supervision<'a> {
 #[derive(Clone, Copy, Debug)]
 enum Stage {
     /// Nothing is due before the command ends or the lock is lost.
+//!
+//! SIGTERM is sent only once, so that it does not interrupt a cleanup. A process that starts
+//! afterwards gets only SIGKILL. Below a program that forwards signals itself, such as `timeout`, a
+//! process can still get SIGTERM twice.
     Running,
     /// The command has ended. The remaining processes get SIGTERM at this time.
     LastOutput(Instant),
