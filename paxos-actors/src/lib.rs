@@ -32,6 +32,11 @@
 //! # Ok(()) }
 //! ```
 //!
+//! Such a start fails if the host lacks the name or the address of the node. So a program that
+//! starts at boot calls `wait_for_addresses` on the builder first. For changes of the members, give
+//! `admin` of the handle the result of `Credentials::load`. To add a node, it also needs the folder
+//! `ca` beside the cluster file.
+//!
 //! # Actors
 //!
 //! Each role is one actor. All actors of a node share one thread, with three exceptions, so that
@@ -84,6 +89,10 @@
 //!
 //! All this needs panics that unwind, which is Cargo's default in every profile. If the program
 //! sets `panic = "abort"`, each panic ends the whole process, even one in a query.
+//!
+//! Each restart begins new threads, and glibc keeps freed memory for them: after 100 restarts, a
+//! process can hold tens of megabytes more. `MALLOC_ARENA_MAX=1` with
+//! `MALLOC_MMAP_THRESHOLD_=131072` prevents that.
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 #![cfg_attr(not(feature = "http"), allow(dead_code, reason = "only the server reads some figures"))]
 

@@ -57,8 +57,7 @@
 //! campaign; it affects progress, not the log. Snapshot sync fetches a snapshot from a peer
 //! when the slots that this node misses have been trimmed.
 //!
-//! In the repository, `docs/learn/concepts.md` introduces Paxos, and `docs/learn/glossary.md`
-//! defines each term.
+//! In the repository, `docs/learn/concepts.md` introduces Paxos and its terms.
 //!
 //! # How a driver uses a role
 //!

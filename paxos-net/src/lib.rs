@@ -30,6 +30,9 @@
 //!
 //! An item that the manual does not name may change in any release.
 //!
+//! A program without a node needs only this crate and `paxos-core`. For that, put the service into
+//! a library that depends on `paxos-core` alone.
+//!
 //! # How it fits together
 //!
 //! This crate carries the messages of `paxos-core` and never interprets them. It passes received

@@ -1,4 +1,6 @@
 //! Moves a node from redb to the ready store. Both give the same replies and the same exports.
+//!
+//! Nodes compare those, but not each change, because nodes on redb could not take part.
 
 use std::io::{self, BufRead, Write};
 use std::path::Path;

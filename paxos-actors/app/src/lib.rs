@@ -37,6 +37,10 @@
 //! | print its result as text or JSON | [`output`] |
 //! | end with an exit code | [`exit`] |
 //!
+//! No library sets an allocator. The example apps use mimalloc, because the allocator of glibc is
+//! slow when one thread frees what another one has allocated. With the crate `paxos-allocator`,
+//! large commands also gain from `keep_freed_memory()` at the start of `main`, which costs memory.
+//!
 //! Each folder of the source uses only those above it in this table.
 //!
 //! | folder | contents |

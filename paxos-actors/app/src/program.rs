@@ -215,6 +215,26 @@ impl<S: StateMachine> Program<S> {
     ///
     /// A subcommand of `C` replaces a built-in one with the same name. So further built-in commands
     /// in a later release break no program.
+    ///
+    /// The errors of this framework select their exit codes. The subcommands of the example apps in
+    /// the repository use these items:
+    ///
+    /// | to | use |
+    /// |---|---|
+    /// | print a result as text or JSON | `Output::result`, or `Output::answer` with `ReadOption` |
+    /// | write to stderr | `Output::message`, or `Output::warning` if it must not get lost |
+    /// | run asynchronous code with a client | `paxos_app::block_on` and `Common::client` |
+    /// | watch until a signal arrives or the pipe closes | `Output::while_read` |
+    /// | tell the user of a watch about an outage | `Output::with_outage_reports` |
+    /// | finish some work after a signal | `exit::Signals` |
+    /// | accept a duration such as `10` or `250ms` | `options::parse_seconds` |
+    /// | read a variable of the environment, as the commands do | `Variables::ENVIRONMENT` |
+    /// | decode the events of a watcher | `Watcher::next_as` |
+    /// | refuse a cluster of another service before the first call | `Client::check_service` |
+    /// | learn the members | `Client::member_addresses`, or `read_index` and `members_at` |
+    /// | learn which of them have the state | `MemberRole::learns` |
+    /// | give a child process a credential | `ClusterSecret::brief_client` |
+    /// | keep the secret from it | `ClusterSecret::VARIABLES` |
     pub fn run_with<C: Subcommand, E: Into<ExitCode>>(
         self,
         run: impl FnOnce(C, &Output) -> anyhow::Result<E>,

@@ -28,6 +28,17 @@
 //!
 //! The log of the cluster is the only journal. Changes stay in a sorted map until a thread writes
 //! them, together with their position in the log, as one table of the tree.
+//!
+//! # Disk space
+//!
+//! The store frees the space of deleted or much shorter values by rewriting all remaining data,
+//! which needs room for that data. It notices deletions within 10 s, and acts from 1 MiB on. A
+//! rewrite costs the same however little it frees, so the store first waits 5 s for each GB that it
+//! has, divided by the deleted share: 50 s for a tenth of 1 GB. A store above 1 GiB also waits for
+//! a minute without heavy writes. A node that is short of space does not wait.
+//!
+//! A shutdown cancels a running compaction. fjall may then log `Compaction failed` with
+//! `Interrupted`. No data is lost.
 
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 

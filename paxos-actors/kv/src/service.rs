@@ -17,6 +17,10 @@ use crate::transaction::KvTransaction;
 /// `Err`, its changes and events are gone. A hook has no client, so the node logs its refusal.
 ///
 /// An error of the disk stops the node, whatever the call returns.
+///
+/// After 3 refusals of a hook in a row, the node reports `hook_fails`. A refused `on_timer` leaves
+/// its deadline in the past, so later timers wait. `on_session_end` and `on_leader_change` are not
+/// repeated, so 3 refusals in their last 32 calls remain a warning.
 #[diagnostic::on_unimplemented(
     message = "`KvStore` needs a `KvService`, and `{Self}` is none",
     note = "if it implements `SqlService`, write `OnDisk<SqlStore<{Self}>>`",

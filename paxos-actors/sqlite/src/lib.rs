@@ -30,6 +30,24 @@
 //! }
 //! # fn main() {}
 //! ```
+//!
+//! `docs/reference/sql.md` in the repository lists the SQL that the store replaces or refuses, and
+//! its limits.
+//!
+//! # Disk space
+//!
+//! The files shrink within about 10 s after 1 MiB has become free, unless an export or a long query
+//! runs. The write-ahead log can keep up to 64 MiB, and grows without a limit while an export runs.
+//! An import also needs twice the size of the largest index.
+//!
+//! If a command finds no room on the disk, it runs again in memory; on small hosts, lower
+//! [`SqlService::steps_max`] for that. If a commit finds none, the node keeps the changes in
+//! memory, and repeats the commit every few seconds. Until it fits, the node adds no data, makes no
+//! exports, and answers queries on the thread of commands.
+//!
+//! A migration that fills the disk runs again in memory, if the database has at most 8 times the
+//! size of its cache. With a larger one, the node tries again after 1 s to 60 s, until you add
+//! space. Meanwhile it votes, but counts as blocked.
 
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 

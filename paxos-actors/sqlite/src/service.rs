@@ -19,6 +19,10 @@ use crate::sql::{SqlReader, SqlTransaction};
 ///
 /// An error of the disk stops the node, whatever the call returns.
 ///
+/// After 3 refusals of a hook in a row, the node reports `hook_fails`. A refused `on_timer` leaves
+/// its deadline in the past, so later timers wait. `on_session_end` and `on_leader_change` are not
+/// repeated, so 3 refusals in their last 32 calls remain a warning.
+///
 /// The store may repeat a call after SQLite has rolled it back. So a call must have no effect
 /// outside of its transaction and its context.
 #[diagnostic::on_unimplemented(
@@ -97,6 +101,27 @@ pub trait SqlService: 'static {
     /// How many instructions of SQLite one call may run in this version of the service. It may
     /// write 80 times as many bytes. The result for a version must never change.
     /// Default: 500,000.
+    ///
+    /// A written value counts its length and 16 bytes, and again for each index that has its
+    /// column. An expression or a generated column in an index counts at least 4 KiB. Each change
+    /// of the schema takes 100 further steps for each table, and `ALTER TABLE` also for each view.
+    /// The definition of a virtual table counts as a value of four times its length.
+    ///
+    /// Nothing can interrupt a function. So a costly call first counts the work of its worst case.
+    /// A command pays that with steps, and a query is refused if the work could outlast its time
+    /// limit.
+    ///
+    /// | call | its work grows with |
+    /// |---|---|
+    /// | `instr`, `replace`, `trim`, `unhex`, `LIKE`, `GLOB` | the product of the lengths |
+    /// | `json_patch` | the keys of the patch, times the keys and bytes of both documents |
+    /// | any function with more than 8 arguments | the further arguments |
+    /// | `MATCH` | the square of the length of the search |
+    /// | `snippet`, `highlight`, `bm25` | the occurrences in a row, and the length of its text |
+    ///
+    /// In a command, `LIKE` and `GLOB` use no index. Steps do not bound the time exactly:
+    /// `count(*)` or the deletion of a whole table is one step at any size, and operators on long
+    /// values are not counted. So one slot can take seconds.
     fn steps_max(version: u32) -> u64 {
         let _ = version;
         500_000

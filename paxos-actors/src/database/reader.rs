@@ -18,7 +18,8 @@ type Answering<Q, A> = dyn Fn(&mut QueryContext, Q) -> io::Result<A> + Send + Sy
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct QueryLimits {
-    /// How many queries run at once. Further ones wait. Default: 4.
+    /// How many queries run at once. Up to 16 MiB of further ones wait, and the rest are refused as
+    /// busy. Default: 4.
     pub threads: usize,
     /// A query is refused after this time, or shortly before its client gives up. Default: 30 s.
     pub time: Duration,

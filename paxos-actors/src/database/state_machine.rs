@@ -38,6 +38,32 @@ pub struct PlainFileCounts {
 /// may also return a [`ServiceRefusal`](super::ServiceRefusal) as their error, if they have changed
 /// nothing. If `apply` returns another `Err` on every replica, the cluster drops the command as
 /// after a panic, unless the error comes from the disk.
+///
+/// Implement `open`, `apply`, `query`, `commit`, `view`, `export` and `import`, as
+/// `apps/disk_kv/src/on_redb.rs` in the repository does.
+///
+/// - `apply` may do I/O, but later commands and queries wait for it. A B-tree writes a page for
+///   each randomly placed entry, so tune the setting `commit_bytes`.
+/// - The applied position can be as large as the idempotency keys of the cluster.
+/// - Only the service can notice damage within its files, for example by a checksum in each entry.
+/// - Create a schema in the first call of `on_leader_change` and in `import`. Both know the version
+///   of the service, and `open` does not.
+/// - `check` of the test kit reports data that survives a drop without its commit, a wrong applied
+///   position, and a view that changes with later commits. It does not interrupt `commit` itself.
+///
+/// # Optional items
+///
+/// With the defaults, each commit and each query makes commands wait, and the leader refuses all
+/// commands once its disk is nearly full.
+///
+/// | to | implement |
+/// |---|---|
+/// | sync in the background | `commit_unsynced`, `sync` |
+/// | run queries on other threads | `reader`, `hides_changes` |
+/// | notice deleted files | `lasting_files` |
+/// | compare the changes of nodes every second | calls of `Context::add_to_digest` |
+/// | move to another kind of database | `is_outdated`, `open_outdated` |
+/// | allow deletions on a full disk | `adds_data`, `SPARE_COPIES`, `bytes`, `reclaim` |
 #[diagnostic::on_unimplemented(
     message = "`OnDisk` needs a store, and `{Self}` is none",
     note = "if it implements `SqlService`, write `OnDisk<SqlStore<{Self}>>`",
@@ -56,6 +82,18 @@ pub trait DiskStateMachine: Send + Sized + 'static {
     const ENCODING: Encoding;
     /// How many further copies of the database must fit on the disk, for exports and compactions.
     /// With less space, a leader refuses commands that [add data](Self::adds_data).
+    ///
+    /// The ready stores have two. A database with copies also needs a margin of a quarter of its
+    /// size, and every node a reserve of 5 % of its disk, each up to 256 MiB. So a ready store of
+    /// 10 GiB needs 20.5 GiB of free space to keep growing. Exports and temporary files count as
+    /// copies. With less than half of the reserve, a node gives up leadership, and makes no commits
+    /// or exports. It applies 4 MiB more of the log, and then waits.
+    ///
+    /// A node stores an export when a peer or a backup asks for its state. If two more copies do
+    /// not fit, it first removes its old export, unless that is being read. An export or an import
+    /// that would use the reserve fails, and the node keeps running. After 60 s without a reader, a
+    /// node removes all exports but the newest. A node that imports needs space for two databases
+    /// and one export.
     const SPARE_COPIES: u64 = 0;
     /// Whether it implements [`read_plain_file`](Self::read_plain_file) and
     /// [`write_plain_file`](Self::write_plain_file). Its program then has the command `export`, and

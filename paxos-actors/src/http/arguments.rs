@@ -30,6 +30,15 @@ const TREE_VALUES_MAX: usize = 16_384;
 /// The answer is 400 for an unknown or repeated name, and for a URL that is not UTF-8. A number
 /// can be a string. A `bool` is also true for a parameter without a value, such as `?follow`.
 ///
+/// An integer beyond 64 bits is refused, unless its field has 128 bits, or a float has the same
+/// digits. So is a float that is too large for its type. serde reads a missing `Option` as `None`.
+/// If `None` deletes something, add `#[serde(deserialize_with = "Option::deserialize")]` to the
+/// field, so that it needs an explicit `null`. Within `tag`, `untagged` and `flatten`, serde hides
+/// an unknown field, so use `deny_unknown_fields` there.
+///
+/// The framework turns on the feature `float_roundtrip` of `serde_json` for the whole program. If a
+/// service itself parses floats from JSON, a build without it can reach another state.
+///
 /// A header that the server cannot obey, such as `If-Match`, is refused: see
 /// [`Routes::openapi`](super::Routes::openapi).
 #[derive(Clone, Copy, Debug)]

@@ -37,6 +37,19 @@ pub struct JsonBody<T>(pub T);
 
 /// An answer with a JSON object. The body can have [any form](Versioned::to_json). If it cannot be
 /// encoded, the answer is an error with status 500.
+///
+/// The events of a route have the same forms:
+///
+/// | content | JSON |
+/// |---|---|
+/// | a struct or a map | `{"v":1,"name":"hits"}` |
+/// | a variant of an enum | `{"v":1,"Paid":5}`, `{"v":1,"Closed":null}` |
+/// | a number, text, boolean, tuple or list | `{"v":1,"value":[5,"ada"]}` |
+/// | `()`, `None` | `{"v":1}` |
+/// | a map with tuples or structs as keys | each key is a text with its JSON: `{"v":1,"[1,2]":5}` |
+///
+/// A field, key or variant named `v` at the top level arrives as a duplicate key, at which strict
+/// parsers fail. Rename it, or put the content into a field of another struct.
 pub fn answer(body: impl Serialize) -> HttpResponse {
     respond(Versioned::of(body).to_json())
 }

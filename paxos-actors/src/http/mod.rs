@@ -19,6 +19,32 @@
 //! | `GET /readyz` | 200 unless this node cannot serve |
 //!
 //! Commands, queries and their results have the form that `serde` gives them.
+//! For a service without the macro, `schemas` on the builder of a node describes that form in
+//! OpenAPI, and `event_type` lets `/v1/events` send compact events as JSON. [`Routes`] adds paths
+//! with their OpenAPI types, and a script for the page.
+//!
+//! # Headers
+//!
+//! A header that changes the meaning of a request is obeyed, or refused by its name before anything
+//! runs. The server checks each path that has an OpenAPI description or uses [`Arguments`]. If a
+//! handler evaluates such a header itself, list it in the description.
+//!
+//! | header | `GET`, `HEAD` | other methods |
+//! |---|---|---|
+//! | `If-Match` with entity tags | 412 | 412 |
+//! | `If-Match: *` | the usual answer | 412 |
+//! | `If-None-Match` with entity tags | the usual answer | runs, because no tag matches |
+//! | `If-None-Match: *` | 304 instead of 200 | 412 |
+//! | `If-Modified-Since`, `If-Range`, `Range` | the whole answer | no effect, as in RFC 9110 |
+//! | `If-Unmodified-Since`, `If`, any other `If-` header | the usual answer | 412 |
+//! | `Content-Range` | no effect | 400 |
+//! | `X-Idempotency-Key` and similar names, without `Idempotency-Key` | no effect | 400 |
+//! | `X-HTTP-Method-Override` and similar names, with another method | 400 | 400 |
+//! | `Expect`, except `100-continue` | 417 | 417 |
+//!
+//! A JSON body with a `Content-Encoding` gets 415. Two different values of `Idempotency-Key` or
+//! `Last-Event-ID` get 400. Every answer has `Cache-Control: no-store`, unless its route sets
+//! `Cache-Control` or `Expires`.
 //!
 //! # Access
 //!
@@ -29,6 +55,16 @@
 //! the rules for browsers. For a proxy, see
 //! [`NodeSettings::http_public_url`]. A program can also
 //! [authenticate](crate::NodeBuilder::authenticate) users of its own.
+//!
+//! Give all nodes the same function for users, and the same choice of routes, because a caller can
+//! ask any node. The name of a user has 1 to 128 bytes and no control characters; otherwise the
+//! request gets 403. With `authenticate_with`, each request and each second of a stream costs the
+//! queries of that function, also with a wrong token. A stale read is cheaper, but can miss a new
+//! token or a revocation.
+//!
+//! A 401 offers `Basic` and `Bearer` if the node has a token, or if the program reads the header
+//! `Authorization` itself. It offers `Bearer` if the program has asked for `bearer_token`, and
+//! otherwise `Other`. A route can set `WWW-Authenticate` itself.
 //!
 //! # Limits
 //!

@@ -7,6 +7,13 @@
 //! | [`compatible`] | changes by which a new program misreads the data of an earlier one |
 //! | [`cluster()`] | mistakes of clients, leader tasks and the handlers of outboxes under crashes, pauses and partitions |
 //!
+//! Each tool asks the access rule of the service, and can call as any identity: [`Local`] with
+//! `try_send_as` and `may_watch`, `check` with `identities`, and `cluster` with `caller_as`.
+//!
+//! A database gets its default configuration, and an error of one of its hooks fails the test. Only
+//! the nodes of `cluster` sync a ready store. Elsewhere, keys stay in memory, and SQLite writes to
+//! `$TMPDIR` without syncs.
+//!
 //! ```
 //! use paxos_actors::{actor, data};
 //!

@@ -31,6 +31,12 @@ pub struct Context<'a> {
     /// The number of the command in its batch, from 0; 0 in calls before the commands.
     pub index: u32,
     /// Replicated time: the latest timestamp of a batch so far.
+    ///
+    /// A new leader continues from the last timestamp, so the time between that and its election is
+    /// lost, and nothing expires early. While a message of `send_after` or a timer waits, the
+    /// leader stamps the log once per second: a change of leader then delays it by at most the
+    /// outage and 1 s. Otherwise an idle cluster stamps nothing, and loses its whole idle time at
+    /// the next change of leader.
     pub time: Time,
     /// The version of the service that the cluster runs in this slot.
     pub version: u32,
@@ -171,6 +177,23 @@ impl<'a> Context<'a> {
     /// It follows the median of the clocks of the nodes, and never decreases: if those clocks are
     /// set back, it stands still until they catch up. It can jump forward, so measure timeouts and
     /// leases with [`time`](Self::time).
+    ///
+    /// | clocks | date |
+    /// |---|---|
+    /// | all are right | within about 0.5 s of them, also after an outage |
+    /// | a minority is wrong, even the leader's | not affected |
+    /// | two of three nodes run, and one is behind | stands still until the third node returns |
+    /// | a majority is ahead | jumps forward, and after their correction stands still |
+    /// | a majority is behind | stands still until they reach it |
+    ///
+    /// A restore resets the date. If weights or flexible quorums make the leader a quorum by
+    /// itself, its own clock can decide. After a change of leader, timers see the older date until
+    /// the new leader has announced its own.
+    ///
+    /// The leader announces the date in the log, and replicated time advances it from there. It
+    /// corrects a jump forward, or back by over a minute, at once. Of smaller corrections it may
+    /// make four in a row, and regains one per day, because a snapshot keeps only a limited number
+    /// of announcements. With a drift of 20 ppm, the date is therefore off by less than 2 s.
     pub fn date(&self) -> Option<Duration> {
         self.date
     }

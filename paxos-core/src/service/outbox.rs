@@ -18,6 +18,9 @@ use crate::service::pending::entry::{PendingDue, PendingEntry, micros};
 /// here instead, together with its other changes. The leader passes each effect to the handler that
 /// the program has given to `deliver`: **at least once, and in no promised order**.
 ///
+/// An outbox has one handler, so a second `deliver` for it panics. The leader logs each `#[outbox]`
+/// without one.
+///
 /// ```
 /// use paxos_core::{Context, Outbox, actor, data};
 ///

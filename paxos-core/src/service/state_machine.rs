@@ -67,6 +67,25 @@ use crate::service::default_methods;
 /// 5. The commands run.
 /// 6. Up to 1,024 [scheduled messages](Context::send_after) run, which were due after step 1.
 ///
+/// # Calls without the macro
+///
+/// `ClientOf`, the `Local` of the test kit and the caller of a route take the types of this trait
+/// in `execute` and `query`. `ClientOf` also has `read` with a level, `execute_once` with a key,
+/// and `execute_in` with a session and a sequence number. A message of an actor converts with
+/// `into()`.
+///
+/// `POST /v1/command` and `POST /v1/query`, and the subcommands `command` and `query`, take the
+/// JSON that serde gives these types. A reply that is an `Err` undoes nothing, so HTTP answers 200
+/// for it too. The subcommands print it and exit with 1. Only the names of an actor are guarded
+/// against renames.
+///
+/// # Panics of a service
+///
+/// After a panic in a query, its caller gets `ServiceFault`, and only an admin gets the message. A
+/// panic in a command, a hook or [`snapshot`](Self::snapshot) stops the node. With a list of peers,
+/// or with `restart_after_panics` on its builder, the node starts again after a panic in a call of
+/// its service. A failed allocation or a stack overflow aborts the process, also in a query.
+///
 /// # Changing a service
 ///
 /// A cluster can be upgraded node by node, without an interruption. Every node computes and stores
@@ -87,6 +106,38 @@ use crate::service::default_methods;
 /// 6. Restart one node after the other with the new program. Going back is possible until the last
 ///    node has changed. Then the leader raises the version of the cluster, and old programs are
 ///    refused.
+///
+/// Each program stores its commands in the data directory. A leader compares its own with those of
+/// its previous program, and refuses new ones until the cluster has switched, even without
+/// `introduced_in`. A leader that has joined with the new program has nothing to compare.
+///
+/// # The check of a replay
+///
+/// A node notes hashes of the results of its slots, and a continuous backup stores them beside its
+/// slots. A start or a restore that reaches other results fails. It compares the first of these
+/// kinds of evidence that it has:
+///
+/// | evidence | is noted | is compared |
+/// |---|---|---|
+/// | the state | each second up to 256 KiB, and at a clean stop up to 16 MiB | at the newest note |
+/// | the writes of a ready store | for each slot | in each slot |
+/// | the replies | for each slot | in each slot after the newest note of the state |
+///
+/// The order within a sequence does not count, nor does an empty field in the state or in a value
+/// of `put_as`. If a type has gained or lost fields, its other hash proves nothing, and the next
+/// kind decides. A state with its own `restore` agrees only by its bytes, and differs only within
+/// one version. The check cannot see the fields within `tag` or `untagged`, so with a large state,
+/// a new field in such a reply needs `--allow-differences`.
+///
+/// These are not checked:
+///
+/// - slots that a release before 0.6.0 has run, and the writes of another version of SQLite;
+/// - the last second before a kill, unsynced notes after a power cut, and the last two seconds of a
+///   continuous backup;
+/// - the last second before `--until`, and slots that a continuous backup has read over a minute
+///   late;
+/// - a change to a large state that no reply shows, and a program that changes the fields of both
+///   the state and the replies.
 ///
 /// # Example
 ///
@@ -175,6 +226,53 @@ pub trait StateMachine: Default + Serialize + DeserializeOwned + Send + 'static 
     /// [`Encoding::SelfDescribing`], which supports every form of serde. A service that named none
     /// before release 0.6.0 has [`Encoding::Compact`], and switches with a higher
     /// [`VERSION`](Self::VERSION).
+    ///
+    /// | | `SelfDescribing` | `Compact` |
+    /// |---|---|---|
+    /// | a new field with `#[serde(default)]` | works | needs a new version and a conversion |
+    /// | another order of fields or variants | works | the node does not start |
+    /// | a renamed field or variant | needs `#[serde(rename = "old")]` | works, except in actors |
+    ///
+    /// Both accept a new variant at the end, and refuse a snapshot with data that the program
+    /// cannot hold. An older program ignores an unknown field of a command only while it is empty.
+    /// Clients ignore unknown fields of replies, answers and events.
+    ///
+    /// # Unsupported types
+    ///
+    /// Even the self-describing encoding gives an error for 128-bit numbers within `flatten`, `tag`
+    /// or `untagged`, and for unit structs within `untagged`. It takes up to two bytes for each
+    /// element of a `Vec<u8>`, so use `bytes::Bytes` for binary data.
+    ///
+    /// A command or query that the encoding does not support is refused before it runs. Such a
+    /// reply gives `ReplyLost`, and such an answer or event `ServiceFault`. Such a state raises an
+    /// alarm: the node then keeps its growing log, `backup` fails, and no removal of a member
+    /// completes. Switch the encoding, and nothing is lost.
+    ///
+    /// # The check of compact types
+    ///
+    /// Each leader writes the layout of its calls to the log, and each snapshot has that of the
+    /// state. A node refuses to start if a field or variant has another position than there, if a
+    /// number has changed between signed, unsigned, a byte and a float, or if the state has gained
+    /// or lost a field. A Rust client compares its types in the same way, and returns `OtherTypes`.
+    /// The check does not notice:
+    ///
+    /// - a change to another kind of type, such as from a number to an `Option`;
+    /// - two unnamed fields of one type that change places, or a new meaning under the same name;
+    /// - changes in the types of events, or a last field that a nested struct has gained in a
+    ///   client;
+    /// - changes of a state with its own `snapshot` and `restore`, or in a database.
+    ///
+    /// # Switching a running cluster to the self-describing encoding
+    ///
+    /// 1. Change this constant, or replace `encoding = Compact` of an actor by `was_compact`. Raise
+    ///    the version, and change no type in this step.
+    /// 2. Upgrade the programs that watch events. New clients work with both encodings.
+    /// 3. Restart one node after the other. The cluster stays compact until the last node has the
+    ///    new program, and cannot switch back.
+    ///
+    /// Old clients can still send commands and queries. Before you reorder or extend the types,
+    /// upgrade all clients and run `snapshot now`, because compact commands in the log need the old
+    /// types. So do the scheduled messages from before the switch, until they have run.
     const ENCODING: Encoding;
 
     // Callers and access
@@ -188,6 +286,14 @@ pub trait StateMachine: Default + Serialize + DeserializeOwned + Send + 'static 
     /// changed rule needs a higher [`VERSION`](Self::VERSION), and must decide as before while
     /// [`AccessContext::version`] is lower. A wrapper that does not
     /// [forward](crate::forward_state_machine) this method admits every caller.
+    ///
+    /// A denied command takes a place in the log, and uses up its request id or idempotency key.
+    /// The repeat of a command gets the stored reply or denial, even if the rights have changed.
+    ///
+    /// One denied filter ends a watch. After a revocation, the node delivers no event, not even an
+    /// earlier one, and a watch without events ends within 20 s. A node checks a watch only once it
+    /// has applied the log up to the position of that watch. So after a grant, read first, and
+    /// watch from the position of that read: no lagging node then denies it.
     fn allows(
         &self,
         caller: AccessContext<'_>,
@@ -214,7 +320,8 @@ pub trait StateMachine: Default + Serialize + DeserializeOwned + Send + 'static 
 
     // Timers and other hooks
 
-    /// The replicated time at which to call [`on_timer`](Self::on_timer). Default: never.
+    /// The replicated time at which to call [`on_timer`](Self::on_timer). It runs several times for
+    /// each batch, so it should read only one entry. Default: never.
     fn next_deadline(&self) -> Option<Time> {
         None
     }
@@ -224,6 +331,13 @@ pub trait StateMachine: Default + Serialize + DeserializeOwned + Send + 'static 
     /// new one has passed too, `on_timer` is called again. A deadline that stays in the past causes
     /// one call per batch. If such a call changes nothing after 10 s, the node reports
     /// `hook_fails`. Default: does nothing.
+    ///
+    /// A batch has up to 1,024 calls. Nodes detect a call without a change in a ready store, and in
+    /// up to 8 MiB of state in memory with the default `snapshot` and `restore`. Any other overdue
+    /// timer causes a warning after an hour.
+    ///
+    /// Correct a faulty hook in a new version. While [`Context::version`] is the old one, it must
+    /// behave as before, because other replicas have already run those slots.
     fn on_timer(&mut self, context: &mut Context<'_>) {
         let _ = context;
     }
@@ -240,6 +354,9 @@ pub trait StateMachine: Default + Serialize + DeserializeOwned + Send + 'static 
     /// extend its deadlines (Burrows, *The Chubby lock service*, OSDI 2006, section 2.9). Between
     /// two calls, the clock of one leader advances replicated time. A late batch of an earlier
     /// leader causes two calls: one for it and one for the batch after it. Default: does nothing.
+    ///
+    /// If it extends deadlines, limit the extension. Otherwise nothing expires while the leader
+    /// keeps changing.
     fn on_leader_change(&mut self, context: &mut Context<'_>) {
         let _ = context;
     }
@@ -289,6 +406,10 @@ pub trait StateMachine: Default + Serialize + DeserializeOwned + Send + 'static 
     /// The check for a stuck timer also needs this setting.
     ///
     /// Default: true, except with `panic = "abort"`, where a panic would end every node.
+    ///
+    /// Such a program may set it to true, unless the service has its own `snapshot` or `restore`,
+    /// or a `Deserialize` in its state panics after an error. Every node could then abort at a
+    /// snapshot, although `snapshot verify` passes.
     const STREAMS_SNAPSHOTS: bool = cfg!(panic = "unwind");
 
     /// Called once when a new cluster is created from a backup, before any node runs. A cluster
@@ -313,6 +434,8 @@ pub trait StateMachine: Default + Serialize + DeserializeOwned + Send + 'static 
     ///
     /// A node that has run the earlier program also refuses new variants of `Command` by itself.
     /// It does not know nested variants or new fields.
+    ///
+    /// So name each command that fills a new field here, even with `Some(0)`.
     fn introduced_in(command: &Self::Command) -> u32 {
         let _ = command;
         1
@@ -325,6 +448,10 @@ pub trait StateMachine: Default + Serialize + DeserializeOwned + Send + 'static 
     /// A cluster that skips versions calls it for each, in order. A new cluster begins in the
     /// newest version without it, and [`Default`] must suit every version. The time and the date
     /// are those of the last batch, which can be old. Default: does nothing.
+    ///
+    /// So the delay of a message that it schedules begins with the next batch. A cluster from an
+    /// old backup calls it once all its members have started. A long call makes every node count as
+    /// blocked.
     fn on_upgrade(&mut self, context: &mut Context<'_>, to: u32) {
         let _ = (context, to);
     }

@@ -164,6 +164,21 @@ impl ClientConfig {
 /// A client of a cluster. Clones share connections and sessions.
 ///
 /// Its commands and queries are bytes. [`ClientOf`](crate::ClientOf) has the types of a service.
+///
+/// # Timeouts and load
+///
+/// The timeout of a call includes its retries. A method that makes several calls has it for each.
+/// The client pauses 5 to 200 ms before a retry, and up to 10 s after a large call was refused as
+/// busy. It repeats a command for at most 80 % of the lifetime of its key.
+///
+/// The client opens sessions on demand. It closes those of cancelled calls, and all but 64 after 5
+/// to 10 s without use. A call that has not begun after 7/8 of its timeout ends as
+/// [`ClientError::Busy`], without an effect. See [`Client::with_call_limit`].
+///
+/// A client has only as many calls in flight as return 8 MiB, by the size of recent results, and at
+/// least 16. Calls of 4 KiB or more also wait while it has more bytes in flight than the cluster
+/// answers in about a second. That wait counts against an exact timeout, but not against an
+/// [adaptive one](Client::with_adaptive_timeout), as `ClientOf::from_cluster_file` sets it.
 #[derive(Clone)]
 pub struct Client {
     inner: Arc<Inner>,

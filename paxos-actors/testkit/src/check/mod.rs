@@ -43,6 +43,14 @@ const RECORDED_STEPS: usize = 200;
 /// must hold, and a twin that restarts from snapshots must have the same replies, events, deadline
 /// and state. Some runs are repeated a second later, which shows a use of the clock. A database
 /// is also dropped between a command and its commit, and must then have its committed state.
+///
+/// It also reports a `#[serde(skip)]` field that matters, an `on_timer` that leaves its deadline in
+/// the past, and a type that the encoding cannot read. Pauses last from 1 ms to 37 hours. A seed
+/// gives the same steps as long as the versions of the kit and of proptest stay the same.
+///
+/// The order of a map or a `HashSet` in a state, reply or answer is no mistake. The check does not
+/// see a clock that is read in minutes or coarser units, or another order within one event. With a
+/// state above 64 KiB, it checks only some errors for a changed state.
 pub fn check<'a, S: StateMachine>() -> ServiceCheck<'a, S> {
     ServiceCheck {
         generators: Generators {

@@ -32,6 +32,11 @@ type NodeTask = Rc<dyn Fn(NodeHandle, OutsideWorld) -> Task<'static>>;
 /// anything panics, a node stops or raises an alarm, an invariant breaks, an action of
 /// [`OutsideWorld::once`] repeats, no command of the clients runs, or the cluster does not recover
 /// and [deliver](ClusterCheck::deliver) its effects within 5 minutes.
+///
+/// A failing run may simulate all those minutes, so it is slower than one that passes. A seed
+/// repeats its run exactly, unless tokio chooses at random: in a `select!` without `biased`, or
+/// between two tasks that wait for clones of one `watch::Receiver`. Each call of `leadership()`
+/// returns a channel of its own.
 pub fn cluster<S: StateMachine>() -> ClusterCheck<S> {
     ClusterCheck {
         workload: Workload {

@@ -1,4 +1,15 @@
-"""Sends one request to the nodes until it has an answer, and decides what its failure means."""
+"""Sends one request to the nodes until it has an answer, and decides what its failure means.
+
+The client for TypeScript follows the same rules. A call goes to the node that has answered last.
+After a failure it asks the next one, and after 1 s without an answer it makes a further attempt on
+a new connection. That also works with a single address for all nodes, such as that of a proxy. If a
+command has certainly not run, no node is asked again shortly before the timeout, which could cut
+that attempt off and leave the outcome unknown.
+
+During a rolling upgrade, an old node cannot tell a new name from a typing error, so each other
+address is asked once. A query may itself be what ends nodes, so at most two nodes that are dead or
+silent have received it.
+"""
 
 import asyncio
 from typing import Any

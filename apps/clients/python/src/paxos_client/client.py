@@ -30,7 +30,12 @@ NUMBER_AS_NAME = re.compile(r'[{,]"-?[0-9]')
 
 
 class AsyncClient:
-    """Calls any service. Each command runs once, also if nodes fail."""
+    """Calls any service. Each command runs once, also if nodes fail.
+
+    It works on 256 calls at once. Further calls wait within their timeout, but renewals of locks do
+    not. It refuses a node whose certificate is in a revocation list of its folder or of `ca`, and
+    reads those files only once.
+    """
 
     def __init__(
         self,
