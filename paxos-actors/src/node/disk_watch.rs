@@ -1,4 +1,7 @@
 //! Stops the node if a restart would not find its files. Also notices a hung disk while idle.
+//!
+//! The node acknowledges commands until the next check. A copy that is written in place over an
+//! open database is noticed only in some cases, such as a file that keeps its older date.
 
 use std::fs::File;
 use std::io;

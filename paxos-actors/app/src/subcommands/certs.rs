@@ -35,9 +35,9 @@ Examples:
 
 const NEW_EXAMPLES: &str = "\
 Examples:
-  {app} certs new client alice --cluster my-cluster/cluster.toml
+  {app} certs new client alice
   {app} certs new monitor metrics --days 30
-  {app} certs new node 3 --names counter.example.org";
+  {app} certs new node 3 --names counter.example.org --cluster my-cluster/cluster.toml";
 
 const RENEW_EXAMPLES: &str = "\
 Examples:

@@ -49,7 +49,7 @@ const DASH_EXAMPLES: &str = "\
 Examples:
   {app} dash
   {app} dash --cluster my-cluster/cluster.toml
-  {app} dash --identity my-cluster/admin";
+  {app} dash --timeout 30s";
 
 const DOCTOR_EXAMPLES: &str = "\
 Examples:
@@ -60,44 +60,44 @@ Examples:
 const MEMBERS_EXAMPLES: &str = "\
 Examples:
   {app} members list
-  {app} members add h4:7400 --identity admin
-  {app} members remove 3 --identity admin";
+  {app} members add h4:7400
+  {app} members remove 3";
 
 const CERTS_EXAMPLES: &str = "\
 Examples:
+  {app} certs new client alice
   {app} certs show
-  {app} certs new client alice --cluster my-cluster/cluster.toml
   {app} certs renew --all";
 
 const LEADER_EXAMPLES: &str = "\
 Examples:
   {app} leader show
   {app} leader transfer --identity my-cluster/admin --cluster my-cluster/cluster.toml
-  {app} leader transfer 2 --identity admin";
+  {app} leader transfer 2";
 
 const LEASE_EXAMPLES: &str = "\
 Examples:
   {app} lease show
   {app} lease set 500ms --identity my-cluster/admin --cluster my-cluster/cluster.toml
-  {app} lease set auto --identity admin";
+  {app} lease set auto";
 
 const KEYS_EXAMPLES: &str = "\
 Examples:
   {app} keys show
   {app} keys set --lifetime 24h --identity my-cluster/admin --cluster my-cluster/cluster.toml
-  {app} keys set --size 1GiB --identity admin";
+  {app} keys set --size 1GiB";
 
 const SNAPSHOT_EXAMPLES: &str = "\
 Examples:
-  {app} snapshot now --identity admin
-  {app} snapshot list --node 1
-  {app} snapshot verify --node 1";
+  {app} snapshot now
+  {app} snapshot list    # on the host of a node, with its PAXOS_PEERS and PAXOS_DIR
+  {app} snapshot verify --node 1 --cluster my-cluster/cluster.toml";
 
 const BACKUP_EXAMPLES: &str = "\
 Examples:
-  {app} backup --follow /var/backups/{app} --identity admin
-  {app} backup my-backup --cluster my-cluster/cluster.toml --identity my-cluster/admin
-  {app} backup backup.tar.gz --identity admin";
+  {app} backup backup.tar.gz
+  {app} backup --follow /var/backups/{app}
+  {app} backup my-backup --cluster my-cluster/cluster.toml --identity my-cluster/admin";
 
 const RESTORE_EXAMPLES: &str = "\
 Examples:
@@ -107,9 +107,9 @@ Examples:
 
 const LOG_EXAMPLES: &str = "\
 Examples:
-  {app} log verify --node 1 --cluster my-cluster/cluster.toml
-  {app} log dump --node 1 --from 1000
-  {app} log dump --node 2 -o json";
+  {app} log verify    # on the host of a node, with its PAXOS_PEERS and PAXOS_DIR
+  {app} log dump --from 1000 -o json
+  {app} log verify --node 1 --cluster my-cluster/cluster.toml";
 
 const MIGRATE_EXAMPLES: &str = "\
 Examples:
@@ -130,30 +130,30 @@ Examples:
   {app} dev --port 0 -o json";
 
 const COMMAND_EXAMPLES: &str = r#"Examples:
-  {app} command '{"Add":{"name":"ada"}}' --cluster dev/cluster.toml
-  {app} command '"Clear"' --idempotency-key clear-17
+  {app} command '{"VARIANT":{"FIELD":"VALUE"}}' --cluster dev/cluster.toml
+  {app} command '"VARIANT"' --idempotency-key order-17
   {app} command - < command.json"#;
 
 const QUERY_EXAMPLES: &str = r#"Examples:
-  {app} query '{"Get":{"name":"ada"}}' --cluster dev/cluster.toml
-  {app} query '"Count"' --read stale
+  {app} query '{"VARIANT":{"FIELD":"VALUE"}}' --cluster dev/cluster.toml
+  {app} query '"VARIANT"' --read stale
   {app} query -o json"#;
 
 const PENDING_EXAMPLES: &str = "\
 Examples:
-  {app} pending list --identity admin
-  {app} pending retry --dead --identity admin
+  {app} pending list
+  {app} pending retry --dead
   {app} pending resume outboxes --cluster my-cluster/cluster.toml --identity my-cluster/admin";
 
 const DROPS_EXAMPLES: &str = "\
 Examples:
-  {app} drops list --identity admin
+  {app} drops list
   {app} drops show 1742 --cluster my-cluster/cluster.toml --identity my-cluster/admin
-  {app} drops show 1742 --identity admin -o json";
+  {app} drops show 1742 -o json";
 
 const EXPORT_EXAMPLES: &str = "\
 Examples:
-  {app} export out.sqlite --cluster my-cluster/cluster.toml --identity my-cluster/admin
+  {app} export out.sqlite
   {app} export out.sqlite --from my-backup
   {app} export out.sqlite --from /var/backups/{app} --until 2027-01-05T14:30:00Z";
 
@@ -189,7 +189,13 @@ pub(crate) enum BuiltIn {
     /// Create a new, empty cluster
     ///
     /// Run it once, while all hosts of PAXOS_PEERS wait with empty folders. It returns when the
-    /// cluster takes commands. If a cluster exists, it changes nothing, and exits with 78.
+    /// cluster takes commands. If a cluster exists, it changes nothing, and exits with 78. So if
+    /// the command is interrupted, or its outcome is unknown, repeat it.
+    ///
+    /// It needs the secret, or the credential of an admin. All hosts must have the same list,
+    /// service and election policy, and clocks within 60 s of this machine. They become voters,
+    /// numbered in the sorted order of their addresses. Their PAXOS_SETTINGS can choose `lease`,
+    /// `phase1` and `phase2`.
     ///
     /// With --nodes, it asks no host, and writes a cluster file, certificates and data directories.
     #[command(after_help = INIT_EXAMPLES)]
@@ -201,6 +207,10 @@ pub(crate) enum BuiltIn {
     /// PAXOS_DIR (an existing folder), a host waits until `init` or `restore` creates the cluster,
     /// or until `members add` adds it. One that has lost its data rejoins. PAXOS_ADDRESS names the
     /// entry of this host if its name and addresses do not.
+    ///
+    /// A node whose entry is a name may listen on all interfaces, unless it has --bind. At SIGTERM,
+    /// it transfers its leadership, and stops within 10 s. It ignores SIGHUP unless it has a
+    /// terminal, and reads new certificates without a signal.
     ///
     /// With --node, the node uses the files of `init --nodes`. If it has lost its data, it does not
     /// start unless it may rejoin.
@@ -236,11 +246,14 @@ pub(crate) enum BuiltIn {
     /// Create, list and verify snapshots, or print the state
     #[command(after_help = SNAPSHOT_EXAMPLES)]
     Snapshot(SnapshotCommand),
-    /// Copy the state of a running cluster to a folder or to stdout
+    /// Copy the state of a running cluster to a file, a folder or stdout
     ///
     /// A quorum confirms which commands were acknowledged, and the backup contains all of them.
     /// Without a quorum the command fails and writes nothing, unless --without-quorum is given. The
     /// backup contains no keys or other secrets, except those in the state itself.
+    ///
+    /// After an interruption, repeat the command. For a service in memory, the nodes need room for
+    /// a second state.
     #[command(after_help = BACKUP_EXAMPLES)]
     Backup(BackupCommand),
     /// Create a new cluster from a backup
@@ -253,7 +266,11 @@ pub(crate) enum BuiltIn {
     /// must not be in use.
     ///
     /// The new cluster has a new id, and nodes numbered from 1. Running clients of the old cluster
-    /// do not connect to it.
+    /// do not connect to it. Its slots, sessions and fencing numbers begin at the present time, so
+    /// stop the old cluster first. Its outboxes deliver nothing until `pending resume outboxes`.
+    ///
+    /// To apply a log to a database, --dir needs room for two further copies of it. A SQLite file
+    /// needs room for three.
     #[command(after_help = RESTORE_EXAMPLES)]
     Restore(RestoreCommand),
     /// Verify or print the log of a stopped node
@@ -288,6 +305,10 @@ pub(crate) enum BuiltIn {
     #[command(after_help = KEEP_EXAMPLES)]
     Replicas(ReplicasCommand),
     /// Write the state as a plain database file, with every acknowledged command
+    ///
+    /// The file has no sessions, idempotency keys, scheduled messages or effects, so it does not
+    /// replace a backup. Its disk needs space for three copies. Without --from, the command needs a
+    /// quorum, and the certificate of an administrator.
     #[command(after_help = EXPORT_EXAMPLES)]
     Export(ExportCommand),
     /// Write a manual page for each command

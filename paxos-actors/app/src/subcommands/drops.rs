@@ -20,15 +20,15 @@ use crate::subcommands::quorums::node_list;
 
 const LIST_EXAMPLES: &str = "\
 Examples:
-  {app} drops list --identity admin
+  {app} drops list
   {app} drops list --cluster my-cluster/cluster.toml --identity my-cluster/admin
-  {app} drops list --identity admin -o json";
+  {app} drops list -o json";
 
 const SHOW_EXAMPLES: &str = "\
 Examples:
-  {app} drops show 1742 --identity admin
+  {app} drops show 1742
   {app} drops show 1742 --cluster my-cluster/cluster.toml --identity my-cluster/admin
-  {app} drops show 1742 --identity admin -o json";
+  {app} drops show 1742 -o json";
 
 const NO_CAUSE: &str = "the process has ended without a message, as after an abort, a stack \
     overflow, a failed allocation or a kill";

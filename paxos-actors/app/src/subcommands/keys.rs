@@ -20,9 +20,9 @@ Examples:
 
 const SET_EXAMPLES: &str = "\
 Examples:
-  {app} keys set --lifetime 24h --identity admin
+  {app} keys set --lifetime 24h
   {app} keys set --size 1GiB --cluster my-cluster/cluster.toml --identity my-cluster/admin
-  {app} keys set --lifetime 10m --size 64MiB --identity admin -o json";
+  {app} keys set --lifetime 10m --size 64MiB -o json";
 
 /// The arguments of `keys`.
 #[derive(Args, Debug)]

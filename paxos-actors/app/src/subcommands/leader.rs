@@ -32,9 +32,9 @@ Examples:
 
 const TRANSFER_EXAMPLES: &str = "\
 Examples:
-  {app} leader transfer --identity admin
+  {app} leader transfer
   {app} leader transfer 2 --cluster my-cluster/cluster.toml --identity my-cluster/admin
-  {app} leader transfer 2 --identity admin -o json";
+  {app} leader transfer 2 -o json";
 
 /// The arguments of `leader`.
 #[derive(Args, Debug)]

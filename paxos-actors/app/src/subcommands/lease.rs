@@ -22,9 +22,9 @@ Examples:
 
 const SET_EXAMPLES: &str = "\
 Examples:
-  {app} lease set 500ms --identity admin
+  {app} lease set 500ms
   {app} lease set none --cluster my-cluster/cluster.toml --identity my-cluster/admin
-  {app} lease set auto --identity admin -o json";
+  {app} lease set auto -o json";
 
 /// The arguments of `lease`.
 #[derive(Args, Debug)]

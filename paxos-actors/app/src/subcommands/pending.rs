@@ -20,38 +20,38 @@ use crate::cli::timestamp::rfc3339;
 
 const LIST_EXAMPLES: &str = "\
 Examples:
-  {app} pending list --identity admin
+  {app} pending list
   {app} pending list --dead --cluster my-cluster/cluster.toml --identity my-cluster/admin
-  {app} pending list --name receipts --limit 10000 --identity admin -o json";
+  {app} pending list --name receipts --limit 10000 -o json";
 
 const RETRY_EXAMPLES: &str = "\
 Examples:
-  {app} pending retry 1800000000000017 --identity admin
-  {app} pending retry --name receipts --identity admin
+  {app} pending retry 1800000000000017
+  {app} pending retry --name receipts
   {app} pending retry --dead --cluster my-cluster/cluster.toml --identity my-cluster/admin";
 
 const DISCARD_EXAMPLES: &str = "\
 Examples:
-  {app} pending discard 1800000000000017 --identity admin
-  {app} pending discard --dead --name receipts --identity admin
+  {app} pending discard 1800000000000017
+  {app} pending discard --dead --name receipts
   {app} pending discard --dead --cluster my-cluster/cluster.toml --identity my-cluster/admin";
 
 const RESUME_EXAMPLES: &str = "\
 Examples:
-  {app} pending resume outboxes --identity admin
-  {app} pending resume messages --identity admin
-  {app} pending resume messages expire --identity admin";
+  {app} pending resume outboxes
+  {app} pending resume messages
+  {app} pending resume messages expire";
 
 const OUTBOXES_EXAMPLES: &str = "\
 Examples:
-  {app} pending resume outboxes --identity admin
+  {app} pending resume outboxes
   {app} pending resume outboxes --cluster my-cluster/cluster.toml --identity my-cluster/admin
-  {app} pending resume outboxes --identity admin -o json";
+  {app} pending resume outboxes -o json";
 
 const MESSAGES_EXAMPLES: &str = "\
 Examples:
-  {app} pending resume messages --identity admin
-  {app} pending resume messages expire --identity admin
+  {app} pending resume messages
+  {app} pending resume messages expire
   {app} pending resume messages --cluster my-cluster/cluster.toml --identity my-cluster/admin";
 
 /// The arguments of `pending`.

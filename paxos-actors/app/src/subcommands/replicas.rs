@@ -18,9 +18,9 @@ use crate::subcommands::quorums::node_list;
 
 pub(super) const KEEP_EXAMPLES: &str = "\
 Examples:
-  {app} replicas keep 1 --identity admin
+  {app} replicas keep 1
   {app} replicas keep 1 --cluster my-cluster/cluster.toml --identity my-cluster/admin
-  {app} replicas keep 3 --identity admin --force";
+  {app} replicas keep 3 --force";
 
 /// The interval between two repeats of the order.
 const REPEAT_INTERVAL: Duration = Duration::from_millis(200);

@@ -20,9 +20,9 @@ use crate::subcommands::backup::{decode_state, show_state};
 
 const NOW_EXAMPLES: &str = "\
 Examples:
-  {app} snapshot now --identity admin
+  {app} snapshot now
   {app} snapshot now --node 2 --cluster my-cluster/cluster.toml --identity my-cluster/admin
-  {app} snapshot now --identity admin --timeout 1m";
+  {app} snapshot now --timeout 1m";
 
 const LIST_EXAMPLES: &str = "\
 Examples:
@@ -38,9 +38,9 @@ Examples:
 
 const SHOW_EXAMPLES: &str = "\
 Examples:
-  {app} snapshot show --identity admin
+  {app} snapshot show
   {app} snapshot show --cluster dev/cluster.toml --identity dev/admin
-  {app} snapshot show --identity admin -o json";
+  {app} snapshot show -o json";
 
 /// The arguments of `snapshot`.
 #[derive(Args, Debug)]

@@ -55,7 +55,9 @@ pub struct BackupCommand {
     /// A new or empty folder, a file that ends with .tar or .tar.gz, or - for a tar archive on
     /// stdout
     ///
-    /// A file replaces an earlier backup of the same cluster, once the new one is complete.
+    /// A file replaces an earlier backup of the same cluster, once the new one is complete. A
+    /// shell empties the target of > before the command runs, so with -, write to a new file, and
+    /// rename that after a success.
     #[arg(value_name = "DIR", required_unless_present = "forget_stopped")]
     dir: Option<PathBuf>,
 
@@ -73,7 +75,8 @@ pub struct BackupCommand {
     /// Keep the backup in DIR current until a signal arrives, or continue an earlier run
     ///
     /// Stores a base, then every chosen command, and a new base from time to time. With those,
-    /// `restore --until` can return to any moment.
+    /// `restore --until` can return to any moment. At SIGTERM or SIGINT, it first stores all
+    /// acknowledged commands. It exits with 78 if the cluster has another history than DIR.
     #[arg(long, conflicts_with_all = ["node", "without_quorum", "verify", "commands"])]
     follow: bool,
 
@@ -82,11 +85,15 @@ pub struct BackupCommand {
 
     /// Check every file of the backup in DIR, and print the slots that can be restored
     ///
-    /// A database is imported on trial, in $TMPDIR.
+    /// It needs no cluster, and exits with 74 if a file is damaged or the log has a gap. A database
+    /// is imported on trial, in $TMPDIR. No command is run: only a restore tests those.
     #[arg(long, conflicts_with_all = ["node", "without_quorum", "commands", "keep", "base_every"])]
     verify: bool,
 
     /// List the commands that --follow has stored in DIR, with slot, date and identity
+    ///
+    /// Dropped commands are marked. Refused commands, and repeats that had no effect, look like
+    /// executed ones. Long commands are shortened, except with -o json.
     #[arg(long, conflicts_with_all = ["node", "without_quorum", "keep", "base_every"])]
     commands: bool,
 

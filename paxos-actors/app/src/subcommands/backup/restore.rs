@@ -38,12 +38,18 @@ pub struct RestoreCommand {
     /// Also the data directory of a stopped node, up to its last intact slot. A service on SQLite
     /// also takes a SQLite file, or the text of `sqlite3 FILE .dump`, even from a pipe. The source
     /// is not changed.
+    ///
+    /// Keep the -wal or -journal file beside a SQLite file. A pipe cannot carry it, so a database
+    /// in WAL mode is refused there. A dump has the row ids of a table without INTEGER PRIMARY KEY
+    /// only with `.dump --preserve-rowids`. The statistics of ANALYZE are left out.
     #[arg(value_name = "BACKUP")]
     backup: PathBuf,
 
     /// The last slot to restore, or a date such as 2027-01-05T14:30:00Z [default: the newest]
     ///
-    /// For a folder of `backup --follow`. A data directory takes only a slot.
+    /// For a folder of `backup --follow`. A data directory takes only a slot. A date is refused if
+    /// the clocks of the nodes and of the backup disagree around it, or have jumped; the error
+    /// names the slots in question. An error that all clocks share goes unnoticed.
     #[arg(long, value_name = "SLOT|DATE")]
     until: Option<LogMoment>,
 

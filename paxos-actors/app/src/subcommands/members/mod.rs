@@ -29,39 +29,39 @@ Examples:
 
 const ADD_EXAMPLES: &str = "\
 Examples:
-  {app} members add h4:7400 --identity admin
+  {app} members add h4:7400
   {app} members add 127.0.0.1:7404 --cluster my-cluster/cluster.toml --identity my-cluster/admin
-  {app} members add h4:7400 --role voter --identity admin";
+  {app} members add h4:7400 --role voter";
 
 const PROMOTE_EXAMPLES: &str = "\
 Examples:
-  {app} members promote 4 --identity admin
+  {app} members promote 4
   {app} members promote 4 --cluster my-cluster/cluster.toml --identity my-cluster/admin
-  {app} members promote 4 --identity admin --force";
+  {app} members promote 4 --force";
 
 const DEMOTE_EXAMPLES: &str = "\
 Examples:
-  {app} members demote 2 --identity admin
+  {app} members demote 2
   {app} members demote 2 --cluster my-cluster/cluster.toml --identity my-cluster/admin
-  {app} members demote 2 --identity admin -o json";
+  {app} members demote 2 -o json";
 
 const REMOVE_EXAMPLES: &str = "\
 Examples:
-  {app} members remove 3 --identity admin
+  {app} members remove 3
   {app} members remove 3 --cluster my-cluster/cluster.toml --identity my-cluster/admin
-  {app} members remove 3 --identity admin --timeout 1m";
+  {app} members remove 3 --timeout 1m";
 
 const MOVE_EXAMPLES: &str = "\
 Examples:
-  {app} members move 3 h9:7400 --identity admin
+  {app} members move 3 h9:7400
   {app} members move 3 h9:7400 --cluster my-cluster/cluster.toml --identity my-cluster/admin
-  {app} members move 3 h9:7400 --identity admin --force";
+  {app} members move 3 h9:7400 --force";
 
 const REPLACE_EXAMPLES: &str = "\
 Examples:
-  {app} members replace 3 h4:7400 --identity admin
+  {app} members replace 3 h4:7400
   {app} members replace 3 h4:7400 --cluster my-cluster/cluster.toml --identity my-cluster/admin
-  {app} members replace 3 h4:7400 --identity admin --timeout 1m";
+  {app} members replace 3 h4:7400 --timeout 1m";
 
 /// The arguments of `members`.
 #[derive(Args, Debug)]
@@ -81,7 +81,8 @@ enum Action {
     /// Add a new node
     ///
     /// The node gets a new number. By default it is a learner, which does not vote. Start it, and
-    /// promote it once it has caught up.
+    /// promote it once it has caught up. A new voter or witness has 1 vote. Majorities stay
+    /// majorities; with other quorums, phase 2 keeps its threshold, and phase 1 follows from it.
     ///
     /// With PAXOS_PEERS, its host starts with an empty folder and the same line as the others, and
     /// joins by itself. With a cluster file, this command adds the node to that file, and creates
@@ -102,13 +103,16 @@ enum Action {
     Remove(MemberOptions),
     /// Record the new address of a node after its machine has moved
     ///
-    /// First change the address in the cluster file of the node, and restart it. The other nodes
-    /// find it when it connects to them. This command then makes the change permanent: it
-    /// informs all nodes and clients, and updates the cluster file here. If the address belongs to
-    /// another member that has moved too, the same change records that move.
+    /// First change the address in PAXOS_PEERS or in the cluster file of the node, and restart it.
+    /// The other nodes find it when it connects to them. This command then makes the change
+    /// permanent: it informs all nodes and clients, and updates any cluster file here. If the
+    /// address belongs to another member that has moved too, the same change records that move.
     #[command(after_help = MOVE_EXAMPLES)]
     Move(Move),
     /// Replace a node by a new one in a single membership change
+    ///
+    /// The new node gets a new number, and the role and the votes of the old one. It may have the
+    /// address of the old node. Start it as after `members add`.
     #[command(after_help = REPLACE_EXAMPLES)]
     Replace(Replace),
 }
@@ -130,6 +134,10 @@ struct Add {
 #[derive(Args, Debug)]
 struct ChangeOptions {
     /// Make the change even if nodes do not answer or lag, so that it may stop the cluster
+    ///
+    /// Without this option, the leader refuses a change if the nodes that work now could not run
+    /// the cluster afterwards. It does not check that they would survive a further failure. If a
+    /// forced change costs the quorum, the cluster works again only when the missing nodes return.
     #[arg(long)]
     force: bool,
 

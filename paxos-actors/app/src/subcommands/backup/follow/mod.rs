@@ -52,6 +52,10 @@ pub(super) struct FollowOptions {
     base_every: Duration,
 
     /// With --follow: how far back every moment can be restored
+    ///
+    /// Older files are removed at each start and after each new base, but two bases always stay.
+    /// So if the disk is full, start the backup with a shorter time. An outage of the cluster does
+    /// not count, so files can stay longer.
     #[arg(long, value_name = "DURATION", default_value = "7d", requires = "follow")]
     #[arg(value_parser = paxos_core::internal::parse_duration)]
     keep: Duration,

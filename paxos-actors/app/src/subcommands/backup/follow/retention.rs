@@ -2,6 +2,9 @@
 //!
 //! Invariant: a file expires only if two independent clocks agree. Replicated time follows the
 //! monotonic clocks of the leaders, which cannot be set. The other one is the clock of this host.
+//! One time server can set all wall clocks wrong at once, and a date far in the future would make
+//! every base look old. Replicated time does not count an outage, so files can stay longer than
+//! `--keep`, but never shorter.
 
 use std::time::Duration;
 
