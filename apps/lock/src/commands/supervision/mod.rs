@@ -99,10 +99,6 @@ pub struct Supervision<'a> {
 #[derive(Clone, Copy, Debug)]
 enum Stage {
     /// Nothing is due before the command ends or the lock is lost.
-//!
-//! SIGTERM is sent only once, so that it does not interrupt a cleanup. A process that starts
-//! afterwards gets only SIGKILL. Below a program that forwards signals itself, such as `timeout`, a
-//! process can still get SIGTERM twice.
     Running,
     /// The command has ended. The remaining processes get SIGTERM at this time.
     LastOutput(Instant),
