@@ -12,7 +12,7 @@
 //!
 //! [`RetainedLog`] keeps trimmed segments for nodes that catch up, and [`ChosenReader`] reads them.
 //!
-//! `docs/reference/storage-format.md` in the repository describes the files.
+//! `docs/internals/storage-format.md` in the repository describes the files.
 
 mod checksum;
 pub(crate) mod chosen_reader;

@@ -54,7 +54,7 @@ impl fmt::Display for Fork {
         write!(
             f,
             ". Save this copy with `backup DIR --node {node} --without-quorum`, and the other side \
-             too. The page \"Old disks\" of the manual says how to keep one of them"
+             too. \"Old disks\" on the page \"Restore\" of the manual says how to keep one of them"
         )
     }
 }

@@ -20,22 +20,16 @@ mod pages {
     mod databases {}
     #[doc = include_str!("../../../docs/build/embedding.md")]
     mod embedding {}
+    #[doc = include_str!("../../../docs/build/http.md")]
+    mod http {}
     #[doc = include_str!("../../../docs/build/later.md")]
     mod later {}
-    #[doc = include_str!("../../../docs/build/programs.md")]
-    mod programs {}
-    #[doc = include_str!("../../../docs/build/routes.md")]
-    mod routes {}
     #[doc = include_str!("../../../docs/build/service-changes.md")]
     mod service_changes {}
     #[doc = include_str!("../../../docs/build/services.md")]
     mod services {}
     #[doc = include_str!("../../../docs/build/testkit.md")]
     mod testkit {}
-    #[doc = include_str!("../../../docs/build/traits.md")]
-    mod traits {}
-    #[doc = include_str!("../../../docs/operate/moving-data.md")]
-    mod moving_data {}
-    #[doc = include_str!("../../../docs/reference/stores.md")]
-    mod stores {}
+    #[doc = include_str!("../../../docs/operate/backups.md")]
+    mod backups {}
 }

@@ -12,7 +12,6 @@ from nodes import FileCluster, free_addresses, require_command, until
 from web import call, openssl, serve_https, trusting
 
 REPOSITORY = Path(__file__).resolve().parents[3]
-PAGE = (REPOSITORY / "docs/operate/proxies.md").read_text()
 ALLOWED_ORIGIN = "https://app.example.org"
 
 NGINX_FRAME = """
@@ -27,9 +26,10 @@ http {{
 """
 
 
-def blocks(language):
-    """The code blocks of the page about proxies."""
-    return "".join(re.findall(rf"^```{language}\n(.*?)^```", PAGE, re.M | re.S))
+def blocks(language, page="security.md"):
+    """The code blocks of a page, by default of the one that describes proxies."""
+    text = (REPOSITORY / "docs/operate" / page).read_text()
+    return "".join(re.findall(rf"^```{language}\n(.*?)^```", text, re.M | re.S))
 
 
 class Site:
@@ -54,7 +54,8 @@ class Site:
             (home / "http-token").write_text(self.token)
         if has_tls:
             serve_https(cluster)
-            cluster.run(*re.search(r"^counter (certs .*)", blocks("text"), re.M)[1].split())
+            lines = blocks("text", "offline-authority.md")
+            cluster.run(*re.search(r"^counter (certs .* --names .*)", lines, re.M)[1].split())
             (folder / "trusted.pem").write_text((folder / "ca/ca.pem").read_text())
 
     def call(self, request, body=None, **headers):

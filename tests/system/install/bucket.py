@@ -1,4 +1,4 @@
-"""Follows docs/operate/buckets.md, with `rclone serve s3` as the bucket."""
+"""Follows the recipe for a bucket in docs/operate/backups.md, with `rclone serve s3` as the bucket."""
 
 import secrets
 import shutil
@@ -9,7 +9,7 @@ from hosts import USER, blocks
 from nodes import Failed, require, skip, until
 
 TOOLS = Path(__file__).resolve().parents[3] / "target/rclone"
-CONFIGURE, START, LIST, FETCH = blocks("buckets.md")
+CONFIGURE, START, LIST, FETCH = blocks("backups.md")[1:]
 UNIT = "paxos-counter-bucket"
 FOLDER = "/var/lib/paxos-counter-backup/backup"
 DEFAULTS = "/etc/default/paxos-counter"

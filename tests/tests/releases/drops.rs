@@ -1,4 +1,4 @@
-//! The drops of a release last, and its holds end as `docs/operate/failing-commands.md` says.
+//! The drops of a release last, and its holds end as `docs/internals/drops.md` says.
 
 use paxos_tests::processes::failing::{CORRECTED, FAILING};
 use paxos_tests::processes::{CommandOutput, Supervisor, until};
