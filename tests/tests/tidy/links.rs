@@ -76,14 +76,33 @@ fn every_link_leads_to_a_file_and_a_heading() {
     assert_none("broken links", &findings(&documents(), broken_links));
 }
 
+/// The pages below a folder, and whether the README of that folder links to each.
+fn listing(folder: &str) -> Vec<(String, bool)> {
+    let folder = root().join(folder);
+    let index = read(folder.join("README.md"));
+    let mut pages = Vec::new();
+    for path in documents().iter().filter(|path| !path.ends_with("README.md")) {
+        if let Ok(name) = path.strip_prefix(&folder) {
+            let name = name.display().to_string();
+            let is_listed = index.contains(&format!("]({name})"));
+            pages.push((name, is_listed));
+        }
+    }
+    pages
+}
+
 #[test]
-fn the_index_lists_every_page() {
-    let (folder, index) = (root().join("docs"), read("docs/README.md"));
-    let pages = documents().into_iter().filter(|path| !path.ends_with("README.md"));
-    let names =
-        pages.filter_map(|path| Some(path.strip_prefix(&folder).ok()?.display().to_string()));
-    let missing: Vec<_> = names.filter(|name| !index.contains(&format!("]({name})"))).collect();
-    assert_none("pages that the index lacks", &missing);
+fn the_index_lists_every_page_except_those_for_contributors() {
+    for (name, is_listed) in listing("docs") {
+        assert_eq!(is_listed, !name.starts_with("internals/"), "{name} in the index");
+    }
+}
+
+#[test]
+fn the_guide_for_contributors_lists_each_of_its_pages() {
+    for (name, is_listed) in listing("docs/internals") {
+        assert!(is_listed, "the guide lacks {name}");
+    }
 }
 
 #[test]
