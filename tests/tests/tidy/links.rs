@@ -112,6 +112,18 @@ fn every_file_that_a_document_names_exists() {
 }
 
 #[test]
+fn every_test_that_a_guarantee_links_to_exists() {
+    let page = read("docs/learn/guarantees.md");
+    let links = page.split("[`").filter_map(|rest| rest.split_once(')')?.0.split_once("`]("));
+    let mut tests: Vec<_> = links.filter(|(_, file)| file.ends_with(".rs")).collect();
+    assert!(tests.len() >= 10, "the tests were not found: {tests:?}");
+    tests.retain(|(name, file)| {
+        !read(Path::new("docs/learn").join(file)).contains(&format!("fn {name}("))
+    });
+    assert!(tests.is_empty(), "missing tests: {tests:?}");
+}
+
+#[test]
 fn every_document_that_a_comment_names_exists() {
     let documents = documents();
     let found = findings(&rust_files(&root()), |_, text| {

@@ -11,6 +11,7 @@ mod links;
 mod markdown;
 mod public_api;
 mod reference;
+mod release_names;
 mod repository;
 mod runbooks;
 mod sources;
