@@ -16,7 +16,7 @@
 //! | wrap or drive a role | [`Role`], [`Input`] and [`Effect`] |
 //!
 //! `paxos-actors` exports all of these, so a service does not depend on this crate. An item that
-//! the manual does not name may change in any release.
+//! appears neither in this documentation nor in the manual may change in any release.
 //!
 //! # The protocol
 //!

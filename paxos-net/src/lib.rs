@@ -28,7 +28,7 @@
 //! | receive events | [`EventStream`], or a [`Watcher`] |
 //! | ask for the state of the cluster | [`Client`], [`NodeStatus`] and [`ClusterHealth`] |
 //!
-//! An item that the manual does not name may change in any release.
+//! An item that appears neither in this documentation nor in the manual may change in any release.
 //!
 //! A program without a node needs only this crate and `paxos-core`. For that, put the service into
 //! a library that depends on `paxos-core` alone.
