@@ -136,5 +136,5 @@ groups:
           floor((paxos_certificate_expiry_timestamp_seconds - time()) / 86400) < 30
           unless paxos_certificate_warning_timestamp_seconds > time()
         annotations:
-          summary: "The certificate of {{ $labels.instance }} expires in {{ $value }} days: run `certs renew`, or replace its authority if `certs show` names that"
+          summary: "The certificate of {{ $labels.instance }} expires in {{ $value }} days: run `certs show` to see whether its authority is the cause, and follow the runbook"
           runbook_url: docs/operate/runbooks.md#a-certificate-expires-or-is-rejected

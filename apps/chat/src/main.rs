@@ -28,8 +28,8 @@ static ALLOCATOR: paxos_allocator::MiMalloc = paxos_allocator::MiMalloc;
 const EXAMPLES: &str = "\
 Examples:
   chat demo
-  chat say tea \"who wants some?\" --cluster my-cluster/cluster.toml
-  chat tail tea -f --cluster my-cluster/cluster.toml";
+  chat say tea \"who wants some?\"    (with PAXOS_PEERS, and a credential or the secret)
+  chat tail tea -f";
 
 /// A replicated chat log: every reader receives each message once and in the same order
 #[derive(Subcommand)]

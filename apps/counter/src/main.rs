@@ -30,8 +30,8 @@ static ALLOCATOR: paxos_allocator::MiMalloc = paxos_allocator::MiMalloc;
 const EXAMPLES: &str = "\
 Examples:
   counter demo
-  counter init --nodes 127.0.0.1:7401,127.0.0.1:7402,127.0.0.1:7403 --dir my-cluster
-  counter incr hits --by 2 --cluster my-cluster/cluster.toml";
+  counter init    (with PAXOS_PEERS and PAXOS_SECRET, once all hosts run `serve`)
+  counter incr hits --by 2";
 
 /// A replicated counter: each increment counts exactly once, even if nodes fail
 #[derive(Subcommand)]

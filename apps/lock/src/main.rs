@@ -35,8 +35,8 @@ static ALLOCATOR: paxos_allocator::MiMalloc = paxos_allocator::MiMalloc;
 const EXAMPLES: &str = "\
 Examples:
   lock demo
-  lock init --nodes 127.0.0.1:7401,127.0.0.1:7402,127.0.0.1:7403 --dir my-cluster
-  lock run nightly --cluster my-cluster/cluster.toml -- ./backup.sh";
+  lock init    (with PAXOS_PEERS and PAXOS_SECRET, once all hosts run `serve`)
+  lock run nightly -- ./backup.sh";
 
 /// Replicated locks with a fair queue and fencing tokens
 #[derive(Subcommand)]

@@ -36,7 +36,7 @@ const EXAMPLES: &str = "\
 Examples:
   {app} dev
   {app} status --cluster dev/cluster.toml
-  {app} init --nodes h1:7400,h2:7400,h3:7400 --dir my-cluster";
+  {app} init    # with PAXOS_PEERS and PAXOS_SECRET, once all hosts run `serve`";
 
 /// Runs a whole program for the service `S`. [`program()`] adds options and subcommands.
 ///

@@ -80,7 +80,7 @@ pub struct ExtendedInitOptions {
 /// the first membership. Options that the operator sets take precedence.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Preset {
-    /// How a failed leader is detected and replaced. Default: the policy `fixed`.
+    /// How a failed leader is detected and replaced. Default: the policy `heartbeat-ranked`.
     pub election: ElectionOptions,
     /// The log files.
     pub log: LogOptions,

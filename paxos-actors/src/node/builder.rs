@@ -187,8 +187,8 @@ impl<S: StateMachine> NodeBuilder<S> {
     }
 
     /// Describes the command, the reply, the query and the answer in `/v1/openapi.json`. Each type
-    /// must have the JSON form of that of the service, but can be another one: utoipa 5 has no
-    /// schema for a `Result` or a tuple.
+    /// must have the JSON form of that of the service, but can be another one: utoipa has no schema
+    /// for a `Result` or a tuple.
     #[cfg(feature = "http")]
     pub fn schemas<Command, Reply, Query, Answer>(self) -> Self
     where
@@ -228,6 +228,8 @@ impl<S: StateMachine> NodeBuilder<S> {
     /// The node suspects no peer for a silence that the measured link explains, unless its
     /// [timers](NodeSettings::timers) are fixed or its [detector](NodeSettings::detector) is
     /// `own`. It also suspects a leader with a closed port.
+    ///
+    /// A detector affects only which node leads, never the consistency of the log.
     pub fn detector<D>(self, detector: D) -> Self
     where
         D: Detector + Clone + Debug + Send + Sync + 'static,
@@ -239,6 +241,8 @@ impl<S: StateMachine> NodeBuilder<S> {
     /// Uses an election policy of your own. At each start, `policy` gets the election role that the
     /// cluster file configures, and returns the role that the node runs: see
     /// [`Environment::election`](crate::driver::Environment::election).
+    ///
+    /// A policy affects only which node leads, never the consistency of the log.
     pub fn election_policy<R: Role + 'static>(
         self,
         policy: impl Fn(Election) -> R + Send + Sync + 'static,

@@ -52,7 +52,7 @@ const BYTES_MAX: usize = 128 << 10;
 const EXAMPLES: &str = "\
 Examples:
   chat say tea \"who wants some?\"
-  chat say tea hello --cluster my-cluster/cluster.toml --identity my-cluster/client
+  chat say tea hello --identity ada    (the folder of `chat certs new client ada`)
   tail -f app.log | chat say logs -    (send each line as a message)";
 
 /// Send a message to a room, under the name in your certificate

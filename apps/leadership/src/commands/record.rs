@@ -27,9 +27,9 @@ const HEADER: &str = "from,to,series,sequence,sent_us,received_us,round_trip_ms,
 
 const EXAMPLES: &str = "\
 Examples:
-  leadership record --cluster my-cluster/cluster.toml --out heartbeats.csv
+  leadership record --out heartbeats.csv    (with PAXOS_PEERS, and a credential or the secret)
   leadership record --cluster my-cluster/cluster.toml --duration 4h >heartbeats.csv
-  leadership record --cluster my-cluster/cluster.toml --duration 30s | leadership replay -";
+  leadership record --duration 30s | leadership replay -";
 
 /// Record the heartbeats between the nodes of a running cluster, for `replay`
 ///

@@ -18,8 +18,8 @@ use super::options::{ConfiguredDetector, ElectionPolicy};
 #[serde(rename_all = "kebab-case")]
 #[non_exhaustive]
 pub enum DetectorChoice {
-    /// [`Fixed`], with a limit that slow links raise: the detector of the policies `heartbeat` and
-    /// `fixed`.
+    /// [`Fixed`], with a limit that slow links raise: the detector of the policies
+    /// `heartbeat-random` and `heartbeat-ranked`.
     Adaptive,
     /// [`Fixed`], with the limit `suspect_after`.
     Fixed,
