@@ -39,6 +39,18 @@ impl HostAddresses {
     }
 }
 
+/// The address of a node says where others reach it, which is not always where it must listen.
+/// Debian resolves the name of its own host to 127.0.1.1, which no peer could reach. The first
+/// matching rule applies:
+///
+/// 1. With an IP address or `localhost`, the node listens on that address.
+/// 2. If another node of this host has the same port, it listens on the first address of its name
+///    that this host has.
+/// 3. If its name resolves to loopback, it stays there if [`is_local_cluster`] says so, and
+///    otherwise listens on all interfaces.
+/// 4. If its name has IPv4 and IPv6 addresses, or a loopback or link-local one among others, it
+///    listens on all interfaces.
+/// 5. With any other name, it listens on the first address of that name that this host has.
 fn choose(address: &str, peers: &[String], may_wait: bool) -> Result<SocketAddr, StartError> {
     if let Ok(numeric) = address.parse() {
         return Ok(numeric);

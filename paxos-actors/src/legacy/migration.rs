@@ -27,6 +27,15 @@ const GROUP_BYTES: u64 = 1 << 20;
 /// Converts the data directory of a node of release 24bdc03. All nodes of its cluster must be
 /// stopped, because that release cannot connect to this one.
 ///
+/// Old data does not name its service. It becomes version 1 of the service [`StateMachine::NAME`],
+/// so choose that name first. If the types of the service have changed, implement
+/// [`StateMachine::migrate`]. Replicas apply the end of the old log again, so a command must keep
+/// its old effect while [`Context::is_migrated`](crate::Context::is_migrated) is true.
+///
+/// Cluster files need no edit. A node with `leads = false` in its cluster file does not lead, even
+/// after a promotion, until its settings have `leads = true`. A read replica is listed as a
+/// learner.
+///
 /// A migration that is interrupted loses nothing, and the next one finishes it. A directory that
 /// needs no migration stays unchanged, so a program can run this before every start:
 ///

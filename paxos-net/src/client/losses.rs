@@ -6,6 +6,11 @@
 //!
 //! Invariant: one outage causes one loss. After a loss, a node gets the call only if it has
 //! just answered.
+//!
+//! The client cannot always tell when a node has died, so the count is only a suspicion. It is too
+//! high if a node had died shortly before it got the call, or if a relaying node wrongly suspects a
+//! leader that dies later. It is too low if one node dies twice, and the client sees one death and
+//! a relaying node the other.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -14,6 +14,9 @@ pub(super) const SECRET_AUTHORITY: &str = "paxos secret authority";
 ///
 /// The signatures of the lists are not checked. They come from the file that says whom to trust,
 /// and that file may lack the certificate of their issuer.
+///
+/// The order and the dates of the lists do not matter. So a newer list does not lift a suspension
+/// (`certificateHold`): the operator must remove the lists that contain it.
 #[derive(Debug, Default)]
 pub(crate) struct Revocations {
     /// By the name of their issuer (RFC 5280, section 5.3.3).

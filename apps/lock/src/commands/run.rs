@@ -71,6 +71,10 @@ Examples:
 /// --user`, where `lock run` creates a control group. Elsewhere, run `lock run` itself as that
 /// user.
 ///
+/// Outside Linux, `lock run` needs `ps`. It cannot stop a process that has left the process group
+/// of the command, once the parent of that process has ended. It forwards signals that `nohup` has
+/// disabled, and real-time signals end it.
+///
 /// The command can use the terminal. Ctrl-Z stops it without renewing the lock, and `fg` continues
 /// it if the lock is still held. The exit code is 127 if the command does not exist, and 126 if it
 /// cannot be started.
