@@ -1,4 +1,4 @@
-"""Follows the recipe for a bucket in docs/operate/backups.md, with `rclone serve s3` as the bucket."""
+"""Follows the recipe for a bucket in docs/operate/backups.md, with `rclone serve s3`."""
 
 import secrets
 import shutil
