@@ -21,7 +21,7 @@ export type Listener = (response: Response, error?: Error) => void;
 
 /**
  * One connection of HTTP/1.1, with one request at a time. The libraries for Node.js cost too much
- * for each request: see docs/reference/performance.md.
+ * for each request: tests/bench/clients/benchmark compares them.
  *
  * It does not keep the process alive. The timer of a caller that waits for it does.
  */

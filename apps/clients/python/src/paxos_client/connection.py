@@ -1,6 +1,6 @@
 """One connection of HTTP/1.1, with one request at a time.
 
-Whole HTTP clients cost too much for each request: see docs/reference/performance.md.
+Whole HTTP clients cost too much for each request: tests/bench/clients/benchmark compares them.
 """
 
 import asyncio
