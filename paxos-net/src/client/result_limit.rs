@@ -20,7 +20,7 @@ const LARGE_RESULT_BYTES: usize = 8 << 10;
 /// The number of calls before the first result.
 const FIRST_CALLS: usize = 64;
 
-/// So many calls are always allowed, so that a few slow ones do not stop all others.
+/// This many calls are always allowed, so that a few slow ones do not stop all others.
 const CALLS_MIN: usize = 16;
 
 /// Each result moves the expected size by this fraction of their difference.

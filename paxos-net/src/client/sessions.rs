@@ -37,7 +37,7 @@ pub(super) struct SessionPool(Mutex<Sessions>);
 struct Sessions {
     /// The one that was used last is at the end.
     idle: Vec<Session>,
-    /// So many of the first idle sessions were not needed in the last `rounds`.
+    /// The number of sessions at the start of `idle` that no command has used in the last `rounds`.
     unneeded: usize,
     rounds: u32,
     in_use: usize,

@@ -13,7 +13,7 @@ const EXCEPTIONS: [&str; 5] = [
     "tests/releases/README.md",
 ];
 
-/// Products whose versions can equal ours. A number after one of these words is not our release.
+/// Products that can have our versions. A number after one of these words is not our release.
 const OTHER_PRODUCTS: [&str; 5] = ["hiqlite", "mdbook", "omnipaxos", "openraft", "raft-rs"];
 
 /// The numbers and commits of all releases in the changelog.

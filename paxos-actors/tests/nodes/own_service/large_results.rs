@@ -188,7 +188,9 @@ async fn large_results_over_http_continue_when_a_slow_reader_has_left() {
 
 #[actix_rt::test]
 async fn a_thousand_readers_of_long_answers_succeed_through_every_kind_of_node() {
-    let mut cluster = Cluster::init_with::<Texts>(3, |it| it.witnesses = it.addresses.split_off(2));
+    let mut cluster = Cluster::init_with::<Texts>(3, |options| {
+        options.witnesses = options.addresses.split_off(2);
+    });
     cluster.start_all::<Texts>().await;
     for node in 1..=3 {
         let mut readers = JoinSet::new();
