@@ -30,6 +30,15 @@ const SMOOTHING: usize = 8;
 /// long queue would start too late, and commands would end with an unknown outcome.
 const TIME_PARTS: u32 = 8;
 
+/// The limits of each kind of call, so that large answers do not delay small commands.
+pub(super) struct InFlight {
+    pub(super) in_sessions: ResultLimit,
+    pub(super) with_keys: ResultLimit,
+    pub(super) queries: ResultLimit,
+    /// They need no quorum, so they must not wait behind queries that do.
+    pub(super) stale_queries: ResultLimit,
+}
+
 /// The calls of one kind. They enter in the order of their arrival.
 pub(super) struct ResultLimit {
     calls_max: usize,
@@ -50,6 +59,17 @@ struct Sizes {
 pub(super) struct CallPermit<'a> {
     limit: &'a ResultLimit,
     permit: SemaphorePermit<'a>,
+}
+
+impl InFlight {
+    pub(super) fn new(sessions_max: usize, connections: usize) -> Self {
+        InFlight {
+            in_sessions: ResultLimit::new(sessions_max, connections),
+            with_keys: ResultLimit::new(usize::MAX, connections),
+            queries: ResultLimit::new(usize::MAX, connections),
+            stale_queries: ResultLimit::new(usize::MAX, connections),
+        }
+    }
 }
 
 impl ResultLimit {
