@@ -12,8 +12,8 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
-use paxos_core::internal::Operation;
-use paxos_core::{NodeId, Slot};
+use paxos_core::internal::{Operation, Outcome};
+use paxos_core::{NodeId, SessionId, Slot};
 use rustc_hash::FxHashMap;
 use slab::Slab;
 use tokio::runtime::{Handle, Id as RuntimeId};
@@ -63,6 +63,8 @@ struct Waiting {
     calls: Slab<WaitingCall>,
     /// The keys of the calls without a response, by id. Keys are reused, ids are not.
     unanswered: FxHashMap<u64, usize>,
+    /// The sessions that were opened for calls that had been dropped.
+    unclaimed: Vec<SessionId>,
     /// The node has sent no packets for some time.
     silent: bool,
     closed: Option<String>,
@@ -136,10 +138,17 @@ impl CallTable {
         }
         let mut waiting = self.waiting.lock();
         // The call may have been dropped.
-        let Some(key) = waiting.unanswered.remove(&response.id) else { return };
+        let Some(key) = waiting.unanswered.remove(&response.id) else {
+            return waiting.discard(&response);
+        };
         waiting.calls[key].response = Some(response);
         let waker = waiting.calls[key].waker.take();
         wake(waiting, waker);
+    }
+
+    /// Takes the open sessions that no call has received.
+    pub(super) fn take_unclaimed_sessions(&self) -> Vec<SessionId> {
+        std::mem::take(&mut self.waiting.lock().unclaimed)
     }
 
     pub(super) fn expected(&self) -> Expected {
@@ -249,6 +258,13 @@ impl Drop for DeadlineWatch<'_> {
 }
 
 impl Waiting {
+    /// No call receives this response.
+    fn discard(&mut self, response: &ClientResponse) {
+        if let Response::Done(Outcome::Opened(session)) = response.response {
+            self.unclaimed.push(session);
+        }
+    }
+
     /// Whether the task of the connection runs again before a deadline. A task on another runtime
     /// does not count, because a program may block or end that runtime.
     fn is_checked_before(&self, deadline: Instant) -> bool {
@@ -342,6 +358,9 @@ impl Drop for SentCall {
         let mut waiting = self.table.waiting.lock();
         let call = waiting.calls.remove(self.key);
         waiting.unanswered.remove(&call.id);
+        if let Some(response) = &call.response {
+            waiting.discard(response);
+        }
     }
 }
 

@@ -8,7 +8,7 @@ use paxos_core::internal::Operation;
 use tokio::task::{JoinSet, yield_now};
 use tokio::time::{Instant, timeout};
 
-use super::Client;
+use super::{Client, Inner};
 use crate::wire::protocol::Call;
 
 /// Time limit for closing sessions, or four round trips if that is longer. Sessions that are not
@@ -55,12 +55,9 @@ impl Client {
     }
 
     fn take_idle_sessions(&self) -> Vec<SessionId> {
-        self.inner
-            .sessions
-            .drain()
-            .into_iter()
-            .chain(self.inner.nodes.take_unused_sessions())
-            .collect()
+        let Inner { nodes, sessions, .. } = &*self.inner;
+        nodes.drop_early_opens();
+        [sessions.drain(), nodes.take_unclaimed_sessions()].concat()
     }
 
     async fn close_within(&self, sessions: Vec<SessionId>, wait: Duration) {

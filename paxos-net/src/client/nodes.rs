@@ -229,9 +229,16 @@ impl Nodes {
         self.pool.lock().avoid(node, self.round_trip());
     }
 
-    /// Takes the sessions that were opened with a hello, and that no call has claimed.
-    pub(crate) fn take_unused_sessions(&self) -> Vec<SessionId> {
-        self.pool.lock().wires().filter_map(|wire| wire.take_unused_session()).collect()
+    /// Gives up the requests for sessions that were sent with a hello, unless a call has them.
+    pub(crate) fn drop_early_opens(&self) {
+        for wire in self.pool.lock().wires() {
+            wire.drop_early_open();
+        }
+    }
+
+    /// Takes the open sessions that no call has received.
+    pub(crate) fn take_unclaimed_sessions(&self) -> Vec<SessionId> {
+        self.pool.lock().wires().flat_map(|wire| wire.take_unclaimed_sessions()).collect()
     }
 
     /// Drops the connections. Each closes when its last call has ended.

@@ -119,6 +119,12 @@ impl<'a> UsedSession<'a> {
     /// Takes the idle session that was used last.
     pub(super) fn from_pool(client: &'a Arc<Inner>) -> Option<Self> {
         let mut sessions = client.sessions.0.lock();
+        // Otherwise, each call that is cancelled while it opens a session would leave that behind.
+        if sessions.idle.is_empty() {
+            let unclaimed = client.nodes.take_unclaimed_sessions();
+            sessions.idle.extend(unclaimed.into_iter().map(|id| Session { id, next: 1 }));
+            sessions.start_closer(client);
+        }
         let session = sessions.idle.pop()?;
         sessions.unneeded = sessions.unneeded.min(sessions.idle.len());
         sessions.in_use += 1;
@@ -168,5 +174,18 @@ async fn close_surplus(client: Weak<Inner>) {
         while let Some(Ok(still_open)) = closing.join_next().await {
             client.inner.sessions.0.lock().surplus.extend(still_open);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_round_closes_only_some_of_many_sessions() {
+        let pool = SessionPool::default();
+        pool.0.lock().surplus.extend((1..=300).map(SessionId));
+        let rounds: Vec<_> = std::iter::from_fn(|| Some(pool.next_round()?.len())).collect();
+        assert_eq!(rounds, [128, 128, 44]);
     }
 }

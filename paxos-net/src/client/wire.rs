@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use paxos_core::internal::{ClusterId, LinkMeasurement, Outcome};
+use paxos_core::internal::{ClusterId, LinkMeasurement};
 use paxos_core::{FrameworkVersion, NodeId, SessionId};
 use quinn::{Connection, SendStream};
 use serde::Serialize;
@@ -31,8 +31,7 @@ use crate::wire::frame::{
 };
 use crate::wire::protocol::client::EARLY_OPEN_ID;
 use crate::wire::protocol::{
-    Call, ClientHello, ClientRequest, ClientResponse, ClientWelcome, NOTIFICATION_ID, Response,
-    VERSION,
+    Call, ClientHello, ClientRequest, ClientResponse, ClientWelcome, NOTIFICATION_ID, VERSION,
 };
 
 /// Maximum number of bytes of requests that wait to be sent.
@@ -369,11 +368,14 @@ impl Wire {
         self.early_open.lock().take_if(|_| self.opened.elapsed() < EARLY_OPEN_TIME)
     }
 
-    /// The session that this request has opened, if no call has claimed it.
-    pub(crate) fn take_unused_session(&self) -> Option<SessionId> {
-        let answer = self.early_open.lock().take()?.take_if(|_| true)?;
-        let Response::Done(Outcome::Opened(session)) = answer.response else { return None };
-        Some(session)
+    /// Gives up that request, so that its session counts as unclaimed.
+    pub(crate) fn drop_early_open(&self) {
+        *self.early_open.lock() = None;
+    }
+
+    /// Takes the open sessions that no call has received.
+    pub(crate) fn take_unclaimed_sessions(&self) -> Vec<SessionId> {
+        self.calls.take_unclaimed_sessions()
     }
 }
 

@@ -52,6 +52,21 @@ async fn the_session_of_a_cancelled_call_is_closed() {
 }
 
 #[tokio::test]
+async fn a_later_call_uses_the_session_that_a_cancelled_call_has_opened() {
+    let (world, stub, endpoint) = one_node();
+    let client = world.client(&[(1, &endpoint)]);
+    client.query_as::<Sum>(&(), ReadLevel::Linearizable).await.unwrap();
+    hold_commands(&client, &stub, 1).await.shutdown().await;
+    stub.set_behavior(Behavior::Answer);
+    stub.release();
+    // This answer follows the session on the same connection.
+    client.query_as::<Sum>(&(), ReadLevel::Linearizable).await.unwrap();
+    assert_eq!(stub.sessions(), 1);
+    assert_eq!(client.execute_as::<Sum>(&1).await, Ok(1));
+    assert_eq!(stub.sessions(), 1);
+}
+
+#[tokio::test]
 async fn a_burst_of_large_answers_is_postponed_and_keeps_the_connection() {
     let (world, stub, endpoint) = one_node();
     let client = world.client(&[(1, &endpoint)]).with_timeout(Duration::from_mins(5));
