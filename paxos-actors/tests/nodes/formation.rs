@@ -152,6 +152,11 @@ async fn a_cluster_refuses_clients_and_starts_no_leader_task_until_all_peers_vot
     let access = PeerAccess::new(hosts.list(1), secret().admin().unwrap());
     let config = access.discover(PATIENCE, &Network::default()).await.unwrap();
     assert_eq!(config.nodes.len(), 3);
+    until("a discovery names the leader", async || {
+        let config = access.discover(PATIENCE, &Network::default()).await.unwrap();
+        config.likely_leader.is_some()
+    })
+    .await;
     let client = Client::new(ClientConfig { timeout: PATIENCE, ..config }).unwrap();
     assert_eq!(client.typed::<Sum>().unwrap().query(&()).await, Ok(1));
     tokio::join!(first.stop(), second.stop(), third.stop());
