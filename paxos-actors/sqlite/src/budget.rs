@@ -11,6 +11,9 @@
 //!
 //! Some callers have further steps for changes of the schema. If such a command reaches a limit, it
 //! runs once more, with an *extended* budget.
+//!
+//! Only changes of the schema get it, because the stored data bounds their work. An endless
+//! `INSERT` with a billion steps would fill every disk.
 
 /// The most bytes of a text, a blob or a row, except in a migration.
 pub const VALUE_MAX: usize = 2 << 20;

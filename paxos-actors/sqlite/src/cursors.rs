@@ -1,6 +1,9 @@
 //! Keeps the further pages of a result in a temporary file, so that its statement runs only once.
 //!
 //! A cursor is only a cache. Without it, a page runs the statement again.
+//!
+//! It keeps no open statement, which would keep the write-ahead log from shrinking while its client
+//! waits.
 
 use std::collections::VecDeque;
 use std::fs::File;

@@ -7,6 +7,12 @@
 //! The result of a call must not depend on the free space of a node. So if a transaction fills the
 //! disk, it runs again in memory. The migration of a large database waits for space instead, and so
 //! does a change of the schema with an extended budget.
+//!
+//! Changed rows are read back for the digest: SQLite's hook with their values would need libclang
+//! to build.
+//!
+//! A commit for each command would avoid the repeats after a rollback, but would store all sessions
+//! and idempotency keys each time.
 
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};

@@ -7,6 +7,9 @@
 //!
 //! Invariant: the record only delays a slot, and the [gate](paxos_core::internal::DropGate) never
 //! learns of it. It needs no sync, and errors of its file are only logged.
+//!
+//! The wait only delays a slot that the gate has admitted. For the safety of drops, the replica is
+//! just slow.
 
 use std::time::Duration;
 

@@ -1,4 +1,17 @@
 //! The effects of the learner that a replica cannot perform yet.
+//!
+//! A verdict or a seal follows all slots that were chosen before it, so a waiting replica must
+//! learn any number of them. A start uses the same queue.
+//!
+//! - While the replica awaits a verdict or a seal, its waiting values do not count towards
+//!   `QueueLimits::apply_queue`. In any other wait, and while it works through them, they count.
+//!   Otherwise a slow replica would let its log fill the disk.
+//! - Values that the log lacks stay in memory. With a full disk, they count towards
+//!   `QueueLimits::unsaved`, and the node learns on once it has space.
+//! - A fetched snapshot lets the log trim waiting slots. The replica then continues with that
+//!   snapshot, even if its learner has passed it.
+//! - With a custom `Disk` that lacks `for_reading`, all waiting values stay in memory, like the
+//!   rest of its untrimmed log.
 
 use std::collections::VecDeque;
 use std::ops::Range;

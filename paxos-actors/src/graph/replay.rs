@@ -1,4 +1,7 @@
 //! Drives the [`Applier`] of a starting node through its log.
+//!
+//! The replay commits during the start. It begins no snapshot and sends nothing, because no actor
+//! runs yet.
 
 use std::sync::Arc;
 use std::time::Instant;

@@ -7,6 +7,9 @@
 //!
 //! Invariant: an answer stands only if its route has received the reply to each command that had
 //! an effect under the key by then. An attempt that is still under way may have one later.
+//!
+//! That check stores nothing. A stored refusal would also stop attempts under way, but would cost a
+//! slot and a key, and fail when the table is full.
 
 use std::cell::Cell;
 use std::rc::Rc;

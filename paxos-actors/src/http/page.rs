@@ -1,4 +1,7 @@
 //! The page at `/`: a live picture of the cluster, and what the service adds to it.
+//!
+//! The page moves to another node by loading the page of that node, so nodes need no CORS headers
+//! for each other.
 
 use actix_web::HttpResponse;
 use actix_web::http::header::{CACHE_CONTROL, CONTENT_SECURITY_POLICY, X_CONTENT_TYPE_OPTIONS};

@@ -1,4 +1,7 @@
 //! The idempotency keys of the commands of one request.
+//!
+//! Each command of a request has its own key, derived from that of the request. So a repeat replays
+//! all steps of its route, such as opening a session and acquiring a lock.
 
 use actix_web::HttpRequest;
 use bytes::Bytes;

@@ -5,6 +5,12 @@
 //!
 //! Invariant: a running node requires at least that version, although its replica may run an older
 //! one for long. So no replay rule, drop or rejoin may depend on the required version.
+//!
+//! If the directory has no key, the node syncs the log, and replaces `identity.json` with the new
+//! format and the end of the log as `from`. It then appends a frame without records. If someone
+//! later puts an `identity.json` without the key back, the version of that frame stops the start.
+//! Otherwise the node would find wrong checksums in all keyed frames, and could discard them as a
+//! torn tail.
 
 use paxos_core::FrameworkVersion;
 

@@ -1,4 +1,8 @@
 //! Converts the data directory of one node.
+//!
+//! A pure function converts each record and snapshot, so votes that were equal remain equal. It
+//! marks each batch as `ClusterEntry::Migrated`. Replicas apply those by the old rules, and reach
+//! the state of the converted snapshots, at whichever slot they had stopped.
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,7 @@
 //! Decides how much of the trimmed log stays on disk, for nodes that catch up and for backups.
+//!
+//! That log consists of trimmed segments under another name. It costs no second write and no
+//! memory, and a full disk can take it back, because no start needs it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,11 @@
 //! The log of a running node: appends, syncs and removes trimmed segments.
+//!
+//! A spare file never keeps its old content: after a power cut, sectors with old commands would mix
+//! with new ones, and could pass a CRC.
+//!
+//! Before a starting node sends any message, the log writes the frames that no mark covers again,
+//! and zeroes the rest of the last segment. It syncs the file and the directory, and then appends
+//! and syncs a `Head` of the new incarnation.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;

@@ -1,4 +1,9 @@
 //! Decides when and where a node starts again after a failure of its service.
+//!
+//! An embedded node and `dev` restart within their process, where a poisoned lock would make valid
+//! commands fail. So after its first panic, such a process gives up at a panic that names a
+//! poisoned lock, or in a slot that it has completed. It first clears the blame in its note, or the
+//! next process would drop that command. No rule detects a half-updated static.
 
 use std::io;
 use std::time::Duration;

@@ -4,6 +4,9 @@
 //! A restart renews the whole node, and not only its replica. So a
 //! [hold](paxos_core::internal::SlotHold) still begins only at a start, and each
 //! [gate](paxos_core::internal::DropGate) has a new incarnation, as if the process had ended.
+//!
+//! A node restarts when it becomes a voter, so that the new acceptor starts on the same path as
+//! after a crash.
 
 use std::fmt::Display;
 use std::sync::Arc;

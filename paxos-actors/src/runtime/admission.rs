@@ -2,6 +2,12 @@
 //! with a copy of the node's load.
 //!
 //! A timer of the sender repeats a dropped message, as if the network had lost it.
+//!
+//! A leader proposes no further slot while those in flight fill half of a log queue, so only an
+//! acceptor that has fallen behind drops an `Accept`.
+//!
+//! The simulator tests this rule with small queues. It has no disk that is almost full, and no
+//! database that lacks space.
 
 use paxos_core::{AcceptorMessage, LearnerMessage, Message, RoleKind};
 

@@ -1,4 +1,10 @@
 //! The chosen values of a node for its readers: new ones from the learner, old ones from disk.
+//!
+//! A `Fetch` also places a *hold* on the log. After a `Fetch` from slot 500, the receiver keeps its
+//! segments from that slot on for 60 s, as far as its disk allows, even if it trims them. A lagging
+//! node needs that while it copies and imports a snapshot: without the slots after that snapshot,
+//! it would have to copy the next one too. Its learner keeps sending `Fetch` to its peers in turn
+//! meanwhile. That renews the holds, so they need no message of their own.
 
 use actix::{Message, Recipient};
 use paxos_core::internal::VoteFetch;

@@ -1,4 +1,7 @@
 //! An `impl` with `#[actor]`, as the user has written it.
+//!
+//! Methods are sorted by version and name, unless the actor is or was compact: the hashes that
+//! replicas compare contain the positions of variants.
 
 use proc_macro2::{Span, TokenStream};
 use quote::{ToTokens, format_ident, quote, quote_spanned};

@@ -1,4 +1,8 @@
 //! Compares the history of a node with fetched snapshots and with the histories of its peers.
+//!
+//! One side of a fork must stop, because a witness or flexible quorums could let both sides serve.
+//! A node also stops if it would have to install a snapshot of the other side. Its process keeps
+//! running: its alarm and its backup need the process, and a supervisor would restart it for ever.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

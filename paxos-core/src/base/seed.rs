@@ -1,4 +1,8 @@
 //! Random bytes that follow from a secret, so that every replica computes the same ones.
+//!
+//! The seed is the key of the cipher, and the slot and the call are its nonce. So a replay, and a
+//! repeat after a rollback of SQLite, get the same bytes without a state that changes with each
+//! call.
 
 use std::fmt;
 

@@ -2,6 +2,12 @@
 //!
 //! Values take their human-readable form. serde buffers the content of `tag`, `untagged` and
 //! `flatten`, and expects that form there.
+//!
+//! The library rmp-serde is faster than ciborium and `serde_json`. It is also the only one of them
+//! that keeps integer keys and addresses within `tag`.
+//!
+//! The bytes have a prefix, and a reply has the encoding of its command. So clients need not know
+//! whether the cluster has switched.
 
 use std::io::Write;
 

@@ -1,4 +1,11 @@
 //! The hashes by which nodes compare their replicas.
+//!
+//! Replies and states are hashed through serde, not as bytes: only there can the order of a map be
+//! ignored.
+//!
+//! The hash of values is part of the snapshot: different values show lost votes, so that alarm must
+//! outlast a restart. The hash of replies is not: different replies show a bug, and a corrected
+//! program must end that alarm.
 
 use std::collections::VecDeque;
 

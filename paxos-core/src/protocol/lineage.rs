@@ -1,4 +1,8 @@
 //! A short description of a log, from which any of its prefixes can be recognised.
+//!
+//! A hash of all values shows that two logs differ, but not whether one continues the other. So a
+//! snapshot has the epochs of its log, and a node stores a fetched one only if its own last epoch
+//! is among them.
 
 use std::collections::VecDeque;
 

@@ -1,4 +1,8 @@
 //! Messages between the roles of one node.
+//!
+//! They may overtake each other, so a driver needs no common queue. A role keeps the highest ballot
+//! or slot, and acts on an early report once it applies. A driver only repeats `DiskCondition`, and
+//! keeps `Suspected` and `Trusted` for one node in order.
 
 use std::time::Duration;
 

@@ -1,4 +1,7 @@
 //! A bounded buffer with the newest events of a replica, from which watchers are served.
+//!
+//! A replica stores events even if no one watches: a watcher that changes its node, or begins at an
+//! earlier position, must find them there.
 
 use std::collections::VecDeque;
 

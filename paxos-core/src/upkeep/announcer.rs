@@ -1,4 +1,10 @@
 //! Decides when a leader announces the date and its types.
+//!
+//! It announces both in one log entry before its commands. So batches stay as they are, and the
+//! types also reach new members and backups.
+//!
+//! A new leader first waits for the dates of a quorum, so that one wrong clock has no effect.
+//! Later, it corrects a date that lags the clocks.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,4 +1,8 @@
 //! Finds replicas that differ, by comparing hashes of their values, replies and states.
+//!
+//! The order of a map or a hash set in a state or a reply raises no alarm. Events are not compared.
+//! Replies and states of self-describing programs are compared only if their types and versions are
+//! equal.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;

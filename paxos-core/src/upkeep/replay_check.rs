@@ -1,4 +1,7 @@
 //! Compares the results of slots that run again with their first results.
+//!
+//! A state outranks the replies before it: a reworded error changes replies without harm, and
+//! `Reply = ()` hides every change.
 
 use std::collections::BTreeMap;
 use std::fmt;

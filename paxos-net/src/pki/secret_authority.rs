@@ -5,6 +5,15 @@
 //!
 //! Invariant: a certificate that a process issues for itself does not depend on its clock. An
 //! expiry would protect nothing, because that process has the secret too.
+//!
+//! The key of the authority is HMAC-SHA-256 of a constant under the secret, on the curve P-256. A
+//! node keeps its own key, because it derives from that key the resets that end the connections of
+//! its last run.
+//!
+//! Each certificate names a cluster. The id 0 stands for any cluster of its authority. Nodes accept
+//! it from clients and admins, but never from a peer. A waiting host keeps such a certificate in
+//! memory, and offers only the protocols of discovery and of the order. A discovering client checks
+//! the chain without the name, and reads the ids from the certificate.
 
 use std::collections::BTreeSet;
 use std::fs::{self, Permissions};

@@ -1,4 +1,7 @@
 //! Limits on everything that a remote node or client could make arbitrarily large.
+//!
+//! QUIC delays its acknowledgements by 25 ms, also on idle links: immediate ones slow a busy link,
+//! and quinn cannot change this on an open connection.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,7 @@
 //! The TLS configuration: version 1.3, certificates on both sides, no resumed sessions.
+//!
+//! It keeps the key exchange that rustls prefers, P-384. That takes a third of the processor time
+//! of a short command, but rustls ranks the faster curves as weakened.
 
 pub(crate) mod choice;
 mod verifier;

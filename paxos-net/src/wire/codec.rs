@@ -8,7 +8,8 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use thiserror::Error;
 
-/// From this size on, a payload and its frame share their memory. Smaller ones are copied.
+/// From this size on, a payload and its frame share their memory, so the leader sends one batch to
+/// all peers without a copy. A smaller one is copied: it could keep a much larger buffer alive.
 pub(crate) const SHARED_BYTES_MIN: usize = 16 << 10;
 
 /// The encoding of messages. The dialing side chooses it through the protocol name in TLS, and the

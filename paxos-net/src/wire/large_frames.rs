@@ -1,5 +1,8 @@
 //! Frames with a large reply, answer or event. They wait apart from the other frames of their
 //! stream, so they never fill its queue.
+//!
+//! Large results have their own memory, so they displace no small ones. Between nodes they take the
+//! lane of snapshots, which has the lowest priority.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -1,4 +1,8 @@
 //! Compares the laboratory with two formulas.
+//!
+//! Each report also compares it with real processes. A mean agrees with virtual time if the 95 %
+//! interval of their difference contains zero. The README of `tests/bench/regions` says how to
+//! record them.
 
 use std::time::Duration;
 

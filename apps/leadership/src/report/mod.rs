@@ -1,4 +1,23 @@
 //! The report: a [`Study`] of several networks, and its files.
+//!
+//! The method:
+//!
+//! - Each detector gets 10 hours of simulated heartbeats of the network, divided among its links,
+//!   with 72 values of its parameter.
+//! - Each detector is tuned to the mean detection time that `adaptive` has with its defaults.
+//! - Complete nodes run with three clients in the racks of the first nodes. Each policy meets 32
+//!   crashes, or as few as 8 with more nodes or networks. The other scenarios run an eighth as
+//!   often, and only for each detector with ranked campaigns and for the policy `heartbeat-random`.
+//! - Differences are taken seed by seed. For that, whether and when a datagram arrives depends only
+//!   on its link and the time.
+//!
+//! The answer names another detector than `adaptive` if it makes clearly fewer mistakes, also with
+//! 1 % more or less detection time. Otherwise it names one that makes no more mistakes, and
+//! shortens the outage by more than 5 % of that time. Higher values of `--lease-ms` and
+//! `--patience-ms` hide the differences between policies. The control `oracle` learns at once of a
+//! crash, a long pause or a lost quorum.
+//!
+//! Virtual time has no processor time, its clock has steps of 1 ms, and a sync takes up to 2 ms.
 
 mod answers;
 mod checks;

@@ -1,4 +1,7 @@
 //! Session numbers and fencing tokens.
+//!
+//! Lock tokens are at least the date in microseconds: a counter would repeat its tokens after a
+//! rollback of all disks.
 
 use std::fmt;
 use std::str::FromStr;

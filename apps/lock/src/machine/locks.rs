@@ -1,4 +1,7 @@
 //! The table of locks: holder, queue and last token of each.
+//!
+//! A released lock passes to the next client in the queue in the same step. So no client has to
+//! poll, and a disconnected client gets no lock.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Bound;

@@ -1,4 +1,6 @@
 //! The queue of commands, which shares the log fairly between clients.
+//!
+//! It shares by bytes, between identities and between their connections.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;

@@ -1,5 +1,9 @@
 //! Limits the votes of a node that catches up. Its log cannot trim them until the replica has
 //! reached their slots, which can take an hour.
+//!
+//! So the node stops voting after 64 MiB of them. If the leader lacks a quorum without it, the
+//! leader repeats its proposal, and the node votes for another 64 MiB. In that case its log grows
+//! with the writes, and after each 64 MiB, commands wait for that repeat.
 
 use paxos_core::{AcceptorMessage, Message, Slot};
 

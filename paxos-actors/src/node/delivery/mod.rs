@@ -2,6 +2,10 @@
 //!
 //! The table in the replica is the only durable state. A new leader begins again with all effects
 //! that are not settled, which is why an effect can arrive more than once.
+//!
+//! The delivery is a client of its own node. It sends queries and commands with a mark, which the
+//! replica answers instead of the service. Only its memory counts attempts. It reads the table only
+//! when the `ReplicaSummary` shows a change or a repeat is due, so an idle node does not poll.
 
 pub(super) mod handlers;
 mod queue;

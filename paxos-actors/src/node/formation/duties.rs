@@ -1,5 +1,9 @@
 //! What a running node with a list of peers does for its formation: the promotion of the first
 //! hosts, its generated cluster file, and the search for members that have moved.
+//!
+//! The certificate identifies a member, not the address. While a link is down, a node asks every
+//! listed address for its certificate. So hosts find each other after they have exchanged addresses
+//! or volumes.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;

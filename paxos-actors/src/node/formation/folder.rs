@@ -1,4 +1,6 @@
 //! The folder of a node with a list of peers: its data, and the files that it generates.
+//!
+//! A waiting host examines its folder again in each round, because a volume can be mounted late.
 
 use std::fmt::Display;
 use std::fs::{self, File, Permissions};

@@ -2,6 +2,9 @@
 //!
 //! Invariant: only an admin's order founds a cluster. It is never stored, and ends with its
 //! connection.
+//!
+//! The two rounds follow the upload, which can take hours. The founder then checks its own folder
+//! again too, because its volume may have been mounted meanwhile.
 
 use std::io;
 use std::thread;

@@ -1,5 +1,13 @@
 //! Decides from the answers of the listed hosts whether a cluster may be founded. The command
 //! checks that before it sends its order, and the founder again before it publishes.
+//!
+//! A member that dials an empty host prevents a founding for 5 s. This protects the data of a
+//! survivor that the list omits, but only if it runs and is connected.
+//!
+//! No single clock decides. The first slot comes from the founder's clock, so the command compares
+//! the clock of each host with its own, and allows 60 s. A host can reboot before the order
+//! arrives, so the founder also compares its clock with those of its peers. The leader announces no
+//! date while it is the only voter.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;

@@ -2,6 +2,9 @@
 //!
 //! Most of the processor time of an idle node goes into waking up. A near follower therefore takes
 //! its beat from the heartbeats of the leader, which wake it anyway.
+//!
+//! Idle followers send heartbeats as often as the leader: with rarer heartbeats, the loss of a
+//! single one would make a follower suspect.
 
 use std::time::Duration;
 

@@ -11,6 +11,9 @@
 //! fast disk, every stall is unusual. If writes have recently taken 3 s, a stall becomes unusual
 //! 7 s after the last write. The leadership can still move when all disks first become slow, if the
 //! disk of the leader begins earlier.
+//!
+//! A leader leaves a stalled log only for a disk that the heartbeats show to be better: if all
+//! disks are slow, each election costs several syncs and gains nothing.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -4,6 +4,9 @@
 //!
 //! This role also protects lease reads. If it finds that the clock of its node has stopped for some
 //! time, it sends `ClockStopped` to the proposer, which drops its lease.
+//!
+//! One state machine implements all election policies. Only the failure detector and the order of
+//! candidates differ, so policies cannot differ by accident, and can be compared.
 
 pub(crate) mod axes;
 mod beat;

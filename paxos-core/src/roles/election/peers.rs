@@ -1,5 +1,8 @@
 //! The heartbeats that this node has received from its peers. The election role decides with them
 //! when this node may campaign.
+//!
+//! A closed port makes a leader suspected as soon as a heartbeat is overdue, which is faster than
+//! any timeout. It is no proof, so the lease stays valid.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,5 +1,8 @@
 //! Leader placement: a leader hands its leadership back to a node with a higher priority, once that
 //! node has proved to be steady.
+//!
+//! Apart from that transfer, a priority only delays the campaigns of other nodes. So a returning
+//! node cannot depose a working leader.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -4,6 +4,12 @@
 //! Invariant: a leader gives up its ballot by its own decision only while it hears a phase 1 quorum
 //! that can promise. It may be working with fewer nodes: quorums can be flexible, and an acceptor
 //! that has just started votes but does not promise. Checked by the checker `outages`.
+//!
+//! A leader infers from a new incarnation in a heartbeat that its sender promises nothing for one
+//! lease. That needs no further message, so the guard of transfers also works during an upgrade.
+//!
+//! A request to transfer leadership names the current leader, so a repeated request has no further
+//! effect.
 
 use super::options::ElectionPolicy;
 use super::placement::CatchUpGoal;

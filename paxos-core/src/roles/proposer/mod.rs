@@ -5,6 +5,9 @@
 //! node leads. If the promises report a value for a slot, the leader proposes that value again,
 //! because it may already be chosen. In the free slots after these it proposes new commands. Phase
 //! 1 runs once per leadership; after that, a command needs only phase 2.
+//!
+//! A leader steps down if it does not learn in time the slots that an acceptor has trimmed: that
+//! acceptor may have lost its disk, and the leader cannot continue without the slots.
 
 pub(crate) mod leader_state;
 mod reads;

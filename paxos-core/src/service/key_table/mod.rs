@@ -1,5 +1,8 @@
 //! The replies to commands with an idempotency key, from [`FrameworkVersion::V2`] on.
 //!
+//! Commands with an idempotency key have a table of their own: scripts keep no session, and many
+//! keys must not end the sessions of other clients.
+//!
 //! [`FrameworkVersion::V2`]: crate::FrameworkVersion::V2
 
 mod queue;

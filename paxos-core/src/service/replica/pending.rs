@@ -1,4 +1,8 @@
 //! Runs scheduled messages, and connects the table of pending entries to calls and queries.
+//!
+//! Due messages run after the commands of a slot, so the gate can drop one like a command. A
+//! message that a program cannot decode panics, because only the drop proves that no other program
+//! has run it.
 
 use std::any::TypeId;
 use std::time::Duration;

@@ -2,6 +2,20 @@
 //!
 //! The bytes are those of [`Replica::snapshot`]. Where a function returns `None`, the driver uses
 //! the methods for whole snapshots. Only they refuse a state, and give the reason.
+//!
+//! A node has the live state, and a second one while it builds, checks or installs a snapshot. In
+//! these cases, whole encodings are in memory too:
+//!
+//! - The service has its own `snapshot` or `restore`, or the cluster is switching its encoding.
+//! - `STREAMS_SNAPSHOTS` is false, which is the default with `panic = "abort"`.
+//! - A type in the state borrows while it is decoded, as with `<&str>::deserialize`, or is a struct
+//!   with `tag`.
+//! - A type refuses a string or bytes, or creates its own error, even if the decoding succeeds.
+//!   That looks like a need to borrow. An `untagged` enum does so if it tries a string as a number
+//!   or a struct: put the variant for strings first.
+//! - Most of the state is one string, or lies within one `flatten`, `tag` or `untagged`. serde
+//!   buffers those.
+//! - `backup`, `restore` and `snapshot verify` load the snapshot into their own process.
 
 use std::io::{self, Read, Seek, SeekFrom, Write};
 

@@ -7,6 +7,16 @@
 //!
 //! No replica heals itself. The majority can be wrong, as when two nodes have an edited program,
 //! and an odd leader has the state that callers were told. So an operator chooses (`keep`).
+//!
+//! A replica asks the leader for a comparison after a new alarm, unless only the order in a
+//! sequence differs. It asks only once for each alarm, because a large state pauses each time.
+//! While some replica differs, each one also asks after its start, and after it has fetched a
+//! state. The replay at a start skips the entry.
+//!
+//! A replica that has been outvoted saves its live state, unless a silent replica may need the log
+//! to break a tie. It stores its stop in the file `difference`, and serves again when a replica
+//! that counts agrees with it and their state prevails. While it is stopped, it offers no snapshot
+//! to its peers, and no results to a continuous backup.
 
 mod keep;
 mod ranking;

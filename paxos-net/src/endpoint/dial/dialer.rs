@@ -1,4 +1,7 @@
 //! Dials a peer until it accepts a connection.
+//!
+//! A link tries the address in the membership, the one in the cluster file and that of the peer's
+//! last connection: machines can move, and the certificate shows where the peer answers.
 
 use std::sync::Arc;
 use std::time::Duration;

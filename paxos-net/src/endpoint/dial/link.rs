@@ -2,6 +2,10 @@
 //!
 //! Each node dials every other node, so two nodes have two connections, one for each direction.
 //! That avoids choosing between duplicate connections, and each end decides alone when to dial.
+//!
+//! A near link probes the port of its peer only while a heartbeat or an acknowledgement is missing:
+//! each probe wakes both nodes. Far links always probe, because a late start would cost a round
+//! trip.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;

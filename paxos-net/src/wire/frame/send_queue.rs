@@ -1,4 +1,7 @@
 //! The queue of frames to write to a stream.
+//!
+//! Each command and each reply has its own frame: the frames that wait already share one write and
+//! their packets, so one frame for all of them gains nothing.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

@@ -3,6 +3,10 @@
 //! A panic can poison a static lock, or leave a static table half updated. Within the same process,
 //! valid commands would then fail, and the cluster would drop them. The new process keeps the
 //! process id, so it needs no supervisor.
+//!
+//! It runs the same program again, even if its file was replaced: a panic must not install an
+//! upgrade that waits for its turn. It passes on the pause, a pending stop, and secrets that came
+//! from a pipe.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;

@@ -2,6 +2,10 @@
 //!
 //! The leader confirms a relayed read like one of its own clients, and asks the rule for access
 //! with the identity of the caller. So no guarantee depends on when a detour begins or ends.
+//!
+//! A read replica relays no reads, because its long queries must not delay the commands of the
+//! leader. Stale reads and watchers wait at the follower, so under writes it can fall behind, and
+//! fail `/readyz`.
 
 use std::time::Duration;
 

@@ -1,4 +1,11 @@
 //! Decides when a replica commits to its database.
+//!
+//! Only a trim waits for the sync of a commit, because the log already makes each command durable.
+//!
+//! Each commit also stores all sessions and idempotency keys. If they take more than
+//! `commit_bytes`, say 5 MiB, the next commit waits for 5 MiB of log, so that they are not
+//! rewritten for a few changes. A ready store does not sync each commit, so a restart may apply up
+//! to `snapshots.every_bytes` of log again.
 
 use std::sync::mpsc;
 use std::time::Duration;

@@ -1,6 +1,9 @@
 //! The export actor records the durable commits and exports of a database, and the requests for an
 //! export. It runs beside the roles, because the apply actor and the threads of the snapshot store
 //! can be busy for minutes.
+//!
+//! An export pauses after each synced part, and leaves the page cache: the log and the database
+//! need the disk and the cache more.
 
 use std::time::Duration;
 

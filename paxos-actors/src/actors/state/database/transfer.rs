@@ -1,4 +1,7 @@
 //! Exports the database of a node, and imports that of a peer.
+//!
+//! A fetched export is stored before its import replaces the database. After a crash, the node
+//! imports it again, so no step leaves the log without a state.
 
 use std::io::{self, BufReader, BufWriter, ErrorKind, Read, Write};
 use std::sync::atomic::{AtomicBool, Ordering};
