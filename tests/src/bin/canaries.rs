@@ -165,7 +165,7 @@ fn report(canaries: &[&Canary], starts: &[u64], table: &str, jobs: usize) -> Exi
     if missed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-/// A row of the table of `tests/search/docs/simulator.md`.
+/// A row of the report. The table in `tests/search/docs/simulator.md` has its first and last cell.
 fn row(canary: &Canary, outcomes: &[&Outcome]) -> String {
     let mut checkers: Vec<&str> = Vec::new();
     let mut seeds = Vec::new();

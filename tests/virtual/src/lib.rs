@@ -1,5 +1,19 @@
 //! Counter clusters in virtual time, with the checkers of the simulator. [`paxos_machines`] has the
 //! machines, the network and the faults. A seed selects a [`Plan`], and [`run()`] checks it.
+//!
+//! The runs differ from those of the simulator as follows:
+//!
+//! - In a suspended node the timers of the roles stop, and messages wait in both directions. Work
+//!   in progress inside the node, such as a sync, completes. The timers of QUIC, the log and the
+//!   gateway continue.
+//! - Clock rates and jumps affect the roles and the gateway. QUIC, and the delays of the log and
+//!   the gateway, use the time of the runtime. After a jump timers fire late, as after a
+//!   suspension.
+//! - Timeouts and limits are the defaults of the cluster file, but log segments are small, and runs
+//!   with faults take frequent snapshots.
+//! - Clients do not repeat a command at another node while the first copy is in transit.
+//! - With a slow or blocked service, the apply actor pauses before the call, and the gateway and
+//!   the upkeep see a call in progress.
 
 mod byte_budget;
 mod checkers;

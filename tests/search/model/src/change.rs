@@ -1,5 +1,8 @@
 //! Membership changes: the changes that a search requests, and the memberships that result
 //! according to the disks.
+//!
+//! The chain of memberships is computed without production code. A chosen change is valid if its
+//! base is the newest membership and in effect. It takes effect alpha slots later.
 
 use std::collections::BTreeSet;
 

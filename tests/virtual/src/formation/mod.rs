@@ -4,6 +4,17 @@
 //! The formation works on real, temporary folders. Once it has created a data directory, the node
 //! runs on a copy of it in memory. `faults.rs` has the faults, and this file what must work after
 //! them. `history.rs` has the checks that apply at all times.
+//!
+//! A run fails if:
+//!
+//! - a cluster exists without an order of its own, or is founded while a host has the data of
+//!   another one,
+//! - a cluster serves before all listed hosts have joined, or lacks a command that it has
+//!   acknowledged,
+//! - the clone or the stranger gets a life,
+//! - a new cluster has no higher numbers than the former one, or the wrong clock has set its date,
+//! - after the faults, the hosts neither all vote in one cluster nor name a remedy. They may need
+//!   one only after the loss of the founder or of a quorum.
 
 mod faults;
 mod history;

@@ -2,6 +2,15 @@
 //! leader allows it, and the disk of a removed member is wiped.
 //!
 //! Reading order: this file, `store.rs`, `driver.rs`, `obsolete.rs`, `properties.rs`, `planted.rs`.
+//!
+//! These reductions keep the searches small:
+//!
+//! - Instead of timers, a learner asks every peer for its next slot, and heartbeats and `Trim` are
+//!   sent after every step. Heartbeats go only to nodes with a proposer.
+//! - A request that leaves its receiver unchanged is answered at once, and is no step of a trace.
+//!   The answer can still be late or lost.
+//! - Messages inside a node arrive immediately, except in `reordered`.
+//! - A proposer stops after the last slot, unless it leads and has a witness to trim.
 
 mod driver;
 pub(crate) mod obsolete;

@@ -3,6 +3,9 @@
 //! The service is replaced by its worst case: each run of a slot may complete, or fail in any
 //! command. The log takes the proposed entries in any order. Reading order: this file, `log.rs`,
 //! `replica.rs`, `search.rs`, `planted.rs`.
+//!
+//! Paxos and the relay do not run, and a replica counts all sent holds at once. From every state,
+//! each replica with a corrected program must complete the log as leader, without peers.
 
 mod log;
 mod planted;

@@ -6,6 +6,20 @@
 //! the rejoin have their own searches: here a cluster acts while a quorum of its voters runs.
 //!
 //! Reading order: this file, `state.rs`, `search.rs`, `founding.rs`, `joining.rs`, `faults.rs`.
+//!
+//! A host with a late volume starts on its mount point, and the volume appears under the running
+//! process, any number of times. The rules:
+//!
+//! - No cluster is founded without an order, and one order founds at most one.
+//! - A cluster is founded only after all listed hosts were empty at one moment.
+//! - Unless a disk is lost or late, all orders together found at most one cluster.
+//! - A clone with an empty folder gets no life, and a life has one data directory.
+//! - A cluster serves only once all listed hosts vote, and at most one serves.
+//! - Unless a volume is late, no cluster opens while a listed host has data of another one that has
+//!   opened.
+//!
+//! All members are listed, and each address leads to the same host for every caller. So no command
+//! runs on a clone that resolves its own name to itself, and no cluster grows.
 
 mod faults;
 mod founding;

@@ -2,6 +2,14 @@
 //!
 //! The log is replaced by its worst case: in each round, a leader asks for any length. Reading
 //! order: this file, `nodes.rs`, `search.rs`.
+//!
+//! No leader may read by its lease once a higher ballot is elected. This excludes two leases at
+//! once, and also covers a successor without leases.
+//!
+//! The first proposer leads, and the others campaign. Requests arrive late, repeatedly or never. An
+//! answer arrives at once or is lost, except in `lease-late`. The write of a length and
+//! `LeaseStored` are separate steps, and an acceptor can restart before either. A single acceptor
+//! stands for the one that two quorums share. A history lasts as long as the longest lease.
 
 mod nodes;
 mod search;

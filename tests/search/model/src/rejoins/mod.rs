@@ -2,6 +2,11 @@
 //!
 //! The last acceptor has two lives. The former one may stop at any moment or never, and its answers
 //! arrive however late. Reading order: this file, `leader.rs`, `search.rs`.
+//!
+//! One leader proposes the rejoin, and the other campaigns at any time. The new life starts empty
+//! once a learner knows the change. Answers of the other acceptors arrive at once or are lost, and
+//! so do those to a `Prepare` for a ballot that is promised already. Syncs and local messages take
+//! no time. A history ends if the rival's command takes the slot of the rejoin.
 
 mod leader;
 mod search;

@@ -3,6 +3,14 @@
 //!
 //! Bugs are planted between the roles and the simulated world. The product contains no code for
 //! them. `tests/search/docs/simulator.md` explains how to run them and lists the measurements.
+//!
+//! One bug has no canary, because no checker detects it: acceptors send their votes to every
+//! learner, and each learner counts them itself. Clients cannot observe this bug, because a node
+//! answers only the commands that it proposed itself, and a new leader answers reads only after all
+//! slots that its quorum reported are chosen.
+//!
+//! The plans of `acceptance-is-no-promise`, `confirms-a-deposed-leader` and
+//! `restores-an-older-snapshot` have no leases, because leases would hide these bugs.
 
 mod acceptors;
 mod disks;

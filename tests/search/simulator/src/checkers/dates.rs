@@ -1,5 +1,10 @@
 //! A minority of wrong clocks has no effect on the date that a leader announces, and the date that
 //! commands see does not stay behind. A leader does not keep announcing a date that is right.
+//!
+//! A leader announces only with readings of a quorum that are at most 5 s old. If most of those
+//! clocks are right, its announced date is never ahead, and lags by at most the transit time of
+//! their reports. With right clocks, commands see a date that is over 5 s behind for at most 1 s
+//! after their leader could know it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

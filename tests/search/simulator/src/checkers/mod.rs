@@ -1,5 +1,6 @@
-//! One checker for each guarantee. Checkers use disks, messages and client histories, not the state
-//! of a node. Each error message begins with the name of its checker.
+//! One checker for each guarantee. Checkers use disks, messages and client histories. Those of
+//! leaders, timers, dates and alarms also read what a node believes about itself. Each error
+//! message begins with the name of its checker.
 
 pub mod ancestry;
 pub mod command_log;

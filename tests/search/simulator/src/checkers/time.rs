@@ -1,4 +1,8 @@
 //! Replicated time and the date follow from the log, and time runs no faster than real time.
+//!
+//! The comparison with real time has no tolerance. The batch of a deposed leader counts from the
+//! start of the first higher campaign. The comparison begins again if new quorums continue with a
+//! lower ballot.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,4 +1,8 @@
 //! The part of a plan that concerns measurements, the length of leases and priorities.
+//!
+//! `simulate` adds these conditions to half of the runs from framework version 2 on. Tests get them
+//! from `Plan::with_adaptation`. They have a random stream of their own, so they change no other
+//! run.
 
 use std::time::Duration;
 

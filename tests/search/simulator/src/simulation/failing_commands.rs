@@ -1,6 +1,17 @@
 //! Commands at which programs fail, their callers, and the operator that deploys the programs.
 //!
 //! Programs have rising numbers, and a starting node gets the newest one.
+//!
+//! In batches of up to three, commands fail always, on some nodes, until the next program, or only
+//! in later programs. A failure ends the process, sometimes with a power loss. New programs often
+//! arrive just after the first replica has passed such a command.
+//!
+//! After the faults, the operator corrects the program only if no drop is promised:
+//!
+//! - the slot is completed, sealed, or precedes framework version 4;
+//! - a decider lacks its disk or its consent, or a fault has cost it its note.
+//!
+//! When the cluster is at rest, one last command fails everywhere, and lost notes are no excuse.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;

@@ -1,5 +1,8 @@
 //! Faults that need several steps in a fixed order. They follow when the clients have finished, so
 //! they take nothing from the checks of the run before them.
+//!
+//! `simulate` adds them to some of the runs that reach framework version 3. Tests get them from
+//! `Plan::with_late_faults`.
 
 use std::time::Duration;
 

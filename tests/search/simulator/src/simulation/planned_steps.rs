@@ -1,5 +1,13 @@
 //! Steps of an operator, and slow disks, while some nodes are down or have just started. The
 //! network works, so the checker `outages` can say how long commands may wait.
+//!
+//! A node with the highest priority must become the leader. Then one of these happens:
+//!
+//! - As many voters stop or restart as the leader can spare. The leader is then asked for a
+//!   transfer, its disk stalls, or all disks stall during a transfer.
+//! - The service of the leader blocks.
+//! - Leadership is transferred without commands, and the successor must get a fencing number.
+//! - A failed leader returns with batches, after it and its successor were idle for a minute.
 
 use std::time::Duration;
 

@@ -1,4 +1,8 @@
 //! Hooks for planted bugs, between the roles of a node and the simulated world.
+//!
+//! The checkers see a difference between replicas before any node can. A bug with
+//! `Comparison::ByNodes` turns these comparisons off, so the label `alarms` shows that the
+//! production code has found the difference.
 
 use std::collections::VecDeque;
 use std::fmt;

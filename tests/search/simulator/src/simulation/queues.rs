@@ -1,4 +1,8 @@
 //! Nodes with small queues, which drop messages by the production rule of [`NodeLoad`].
+//!
+//! In half of the seeds of `simulate`, the queues of the log and of the state machine, and the
+//! values without a snapshot, each have a small limit. Overloaded nodes then drop messages and
+//! withhold fetches, and a leader has fewer slots in flight.
 
 use std::time::Duration;
 

@@ -1,5 +1,8 @@
 //! Hours without a command. The clients pause until the cluster is idle, and all clocks then jump
 //! together. Only the clock of the leader carries these hours into the log.
+//!
+//! In half of the cases the leader is isolated just when the clients continue, so its successor
+//! knows nothing of these hours.
 
 use std::time::Duration;
 

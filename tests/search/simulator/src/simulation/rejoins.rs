@@ -1,6 +1,11 @@
 //! Nodes that lose their disks, and return under their ids.
 //!
 //! No peer refuses the messages of a former life, which arrive up to 60 s late.
+//!
+//! A node with a lost or damaged disk asks each leader for its rejoin, and misses a quarter of the
+//! answers. Its disk counts as lost until the change has settled, and losses stay within what the
+//! quorums tolerate. The checkers of agreement and leases give each life an id of its own. The
+//! guard of the leader does not run.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;

@@ -1,4 +1,11 @@
 //! The report of a run: checks memory limits, detects the end of the run, and checks its results.
+//!
+//! After the faults, a run has 120 s of virtual time to finish. A run with far links also gets
+//! three round trips for each window of its operations: a leader chooses one window per round trip,
+//! and repeats of clients take slots too. Each fetch that an overloaded node withholds, also during
+//! the faults, adds the timeout of a fetch, up to one for each operation. An added node and a new
+//! life must also trim their logs within that time, because they can learn slots faster than they
+//! save snapshots.
 
 use std::collections::BTreeSet;
 use std::hash::{Hash, Hasher};

@@ -1,4 +1,6 @@
 //! Serves trimmed slots from the simulated disks, with the production reader and retention.
+//!
+//! `simulate` does so in three of four seeds.
 
 use paxos_actors::internal::LogReaderId;
 use paxos_core::internal::LogFetch;
