@@ -208,7 +208,7 @@ pub(crate) enum BuiltIn {
     /// or until `members add` adds it. One that has lost its data rejoins. PAXOS_ADDRESS names the
     /// entry of this host if its name and addresses do not.
     ///
-    /// A node whose entry is a name may listen on all interfaces, unless it has --bind. At SIGTERM,
+    /// A node with a host name may listen on all interfaces, unless it has --bind. At SIGTERM,
     /// it transfers its leadership, and stops within 10 s. It ignores SIGHUP unless it has a
     /// terminal, and reads new certificates without a signal.
     ///

@@ -21,7 +21,7 @@ const NODES: [u64; 3] = [1, 2, 3];
 /// is the number of the event.
 const PUBLISHERS: usize = 10;
 
-/// A connection may have 256 requests in progress.
+/// Each watcher is a request in progress, of which a connection has a limited number.
 const WATCHERS_PER_CONNECTION: usize = 200;
 
 /// Measure how soon many watchers receive the same events
