@@ -76,13 +76,18 @@ impl Client {
         let mut closing = JoinSet::new();
         for session in sessions {
             let client = self.clone();
-            let call = Call::Operate(Operation::Close { session });
             closing.spawn(async move {
-                let failed = client.ask(&call, deadline).await.err()?;
-                failed.error.may_be_temporary().then_some(session)
+                let is_settled = client.try_close(session, deadline).await;
+                (!is_settled).then_some(session)
             });
         }
         closing
+    }
+
+    /// Returns `false` if a later attempt may be needed.
+    pub(super) async fn try_close(&self, session: SessionId, deadline: Instant) -> bool {
+        let closed = self.ask(&Call::Operate(Operation::Close { session }), deadline).await;
+        !closed.is_err_and(|failed| failed.error.may_be_temporary())
     }
 
     fn close_timeout(&self) -> Duration {

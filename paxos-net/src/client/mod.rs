@@ -410,7 +410,7 @@ impl Client {
         loop {
             let used = match UsedSession::from_pool(&self.inner) {
                 Some(used) => used,
-                None => UsedSession::new(&self.inner, self.open_until(deadline).await?),
+                None => Box::pin(UsedSession::open(self, deadline)).await?,
             };
             let session = used.session;
             session.number(&mut call);

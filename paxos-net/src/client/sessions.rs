@@ -11,9 +11,9 @@ use paxos_core::SessionId;
 use paxos_core::internal::Operation;
 use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
-use super::{Client, ClientConfig, Inner};
+use super::{Client, ClientConfig, ClientError, Inner};
 use crate::wire::protocol::Call;
 
 /// A client keeps this many idle sessions for good.
@@ -67,6 +67,12 @@ impl SessionPool {
         let Sessions { idle, unneeded, surplus, .. } = &mut *self.0.lock();
         *unneeded = 0;
         idle.drain(..).map(|session| session.id).chain(surplus.drain(..)).collect()
+    }
+
+    /// Takes a session that the next round would not close.
+    fn take_backlog(&self) -> Option<SessionId> {
+        let surplus = &mut self.0.lock().surplus;
+        if surplus.len() > CLOSES_PER_ROUND { surplus.pop() } else { None }
     }
 
     /// The sessions to close in this round. `None` ends the task that closes them.
@@ -131,8 +137,19 @@ impl<'a> UsedSession<'a> {
         Some(UsedSession { client, session })
     }
 
-    /// Adds a session that was just opened.
-    pub(super) fn new(client: &'a Arc<Inner>, id: SessionId) -> Self {
+    /// Opens a session. Callers can cancel calls faster than the rounds close their sessions, so
+    /// beyond one round of them, each new session replaces an old one.
+    pub(super) async fn open(client: &'a Client, deadline: Instant) -> Result<Self, ClientError> {
+        if let Some(id) = client.inner.sessions.take_backlog() {
+            let old = UsedSession::new(&client.inner, id);
+            if client.try_close(id, deadline).await {
+                old.abandon();
+            }
+        }
+        Ok(UsedSession::new(&client.inner, client.open_until(deadline).await?))
+    }
+
+    fn new(client: &'a Arc<Inner>, id: SessionId) -> Self {
         let mut sessions = client.sessions.0.lock();
         sessions.in_use += 1;
         sessions.start_closer(client);
@@ -147,7 +164,7 @@ impl<'a> UsedSession<'a> {
         std::mem::forget(self);
     }
 
-    /// Leaves the session open until it expires, because the caller may repeat its command.
+    /// Forgets a session that has ended, or in which the caller may repeat its command.
     pub(super) fn abandon(self) {
         self.client.sessions.0.lock().in_use -= 1;
         std::mem::forget(self);

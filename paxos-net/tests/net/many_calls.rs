@@ -1,5 +1,6 @@
 //! One client with many calls in flight, and the sessions that they leave.
 
+use std::future::ready;
 use std::time::Duration;
 
 use paxos_core::{ReadLevel, Slot};
@@ -49,6 +50,22 @@ async fn the_session_of_a_cancelled_call_is_closed() {
     assert_eq!(stub.sessions(), 1);
     call.shutdown().await;
     until("the session is closed", || stub.sessions() == 0).await;
+}
+
+#[tokio::test]
+async fn a_flood_of_cancelled_calls_leaves_a_limited_number_of_sessions() {
+    let (world, stub, endpoint) = one_node();
+    let client = world.client(&[(1, &endpoint)]);
+    for _ in 0..1500 {
+        client.execute_as::<Sum>(&1).await.unwrap();
+        tokio::select! {
+            biased;
+            _ = client.execute_as::<Sum>(&1) => panic!("a command needs a round trip"),
+            () = ready(()) => {}
+        }
+        // One round of sessions is being closed, and one waits.
+        assert!(stub.sessions() <= 2 * 128 + 2, "{}", stub.sessions());
+    }
 }
 
 #[tokio::test]
