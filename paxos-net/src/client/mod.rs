@@ -70,7 +70,7 @@ pub use self::local::LocalNode;
 use self::nodes::Nodes;
 use self::pool::Pool;
 pub use self::read::{Read, ReadSource};
-use self::result_limit::InFlight;
+use self::result_limit::ResultLimits;
 use self::retries::FailedCall;
 use self::sessions::{SessionPool, UsedSession};
 use self::type_check::ClientTypes;
@@ -187,7 +187,7 @@ struct Inner {
     service: String,
     nodes: Arc<Nodes>,
     sessions: SessionPool,
-    in_flight: InFlight,
+    in_flight: ResultLimits,
     windows: Windows,
     sightings: Arc<Sightings>,
     /// The connection of a snapshot download, between two chunks.
@@ -297,7 +297,7 @@ impl Client {
             service: config.service,
             nodes,
             sessions: SessionPool::default(),
-            in_flight: InFlight::new(config.sessions_max, config.connections),
+            in_flight: ResultLimits::new(config.sessions_max, config.connections),
             windows: Windows::new(config.connections),
             sightings: Arc::default(),
             download: Mutex::default(),
@@ -331,7 +331,7 @@ impl Client {
             service: service.clone(),
             nodes: nodes.as_local(local),
             sessions: SessionPool::default(),
-            in_flight: InFlight::new(SESSIONS_MAX, 1),
+            in_flight: ResultLimits::new(SESSIONS_MAX, 1),
             windows: Windows::new(1),
             sightings: self.inner.sightings.clone(),
             download: Mutex::default(),
@@ -530,7 +530,7 @@ impl Client {
 
     /// The answer may have the prefix of a failure.
     async fn ask_query(&self, query: Bytes, level: ReadLevel) -> Result<Read<Bytes>, ClientError> {
-        let InFlight { queries, stale_queries, .. } = &self.inner.in_flight;
+        let ResultLimits { queries, stale_queries, .. } = &self.inner.in_flight;
         let limit = if level == ReadLevel::Stale { stale_queries } else { queries };
         let (permit, deadline) = self.enter(limit, query.len()).await?;
         let next = Slot(self.inner.newest_read.load(Ordering::Relaxed));

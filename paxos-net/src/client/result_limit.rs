@@ -31,7 +31,7 @@ const SMOOTHING: usize = 8;
 const TIME_PARTS: u32 = 8;
 
 /// The limits of each kind of call, so that large answers do not delay small commands.
-pub(super) struct InFlight {
+pub(super) struct ResultLimits {
     pub(super) in_sessions: ResultLimit,
     pub(super) with_keys: ResultLimit,
     pub(super) queries: ResultLimit,
@@ -61,9 +61,9 @@ pub(super) struct CallPermit<'a> {
     permit: SemaphorePermit<'a>,
 }
 
-impl InFlight {
+impl ResultLimits {
     pub(super) fn new(sessions_max: usize, connections: usize) -> Self {
-        InFlight {
+        ResultLimits {
             in_sessions: ResultLimit::new(sessions_max, connections),
             with_keys: ResultLimit::new(usize::MAX, connections),
             queries: ResultLimit::new(usize::MAX, connections),
