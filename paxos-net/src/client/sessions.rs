@@ -137,10 +137,11 @@ impl<'a> UsedSession<'a> {
         Some(UsedSession { client, session })
     }
 
-    /// Opens a session. Callers can cancel calls faster than the rounds close their sessions, so
-    /// beyond one round of them, each new session replaces an old one.
+    /// Opens a session. Callers can cancel calls faster than the rounds close their sessions. So if
+    /// more sessions wait than one round closes, this call first closes one of them.
     pub(super) async fn open(client: &'a Client, deadline: Instant) -> Result<Self, ClientError> {
         if let Some(id) = client.inner.sessions.take_backlog() {
+            // If this call is cancelled too, or the closing fails, the session waits again.
             let old = UsedSession::new(&client.inner, id);
             if client.try_close(id, deadline).await {
                 old.abandon();

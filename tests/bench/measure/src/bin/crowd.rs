@@ -215,7 +215,7 @@ async fn crowd(cluster: &Cluster, name: &str, ready: &Notify) {
 /// Starts watchers on each node. Each watches some topics without events.
 fn watch(tasks: &mut JoinSet<()>, client: impl Fn(u64) -> Client, watchers: usize, topics: usize) {
     for node in NODES {
-        // Each watcher is a request in progress, of which a connection has a limited number.
+        // Each watcher counts towards the limit on the requests of a connection.
         let clients: Vec<_> = (0..watchers.div_ceil(200)).map(|_| client(node)).collect();
         for watcher in 0..watchers {
             let topic = |topic| TopicFilter::Exact(format!("quiet-{watcher}-{topic}"));

@@ -21,7 +21,7 @@ const NODES: [u64; 3] = [1, 2, 3];
 /// is the number of the event.
 const PUBLISHERS: usize = 10;
 
-/// Each watcher is a request in progress, of which a connection has a limited number.
+/// Each watcher counts towards the limit on the requests of a connection.
 const WATCHERS_PER_CONNECTION: usize = 200;
 
 /// Measure how soon many watchers receive the same events
