@@ -24,12 +24,16 @@ static ENCODING_MAY_END: OnceLock<()> = OnceLock::new();
 struct Notice {
     text: String,
     banned: String,
+    /// The periodic check for a small state gives up within this list. So only the encoding for a
+    /// snapshot reaches `is_slow`.
+    padding: Vec<u8>,
     #[serde(serialize_with = "wait_if_slow")]
     is_slow: Cell<bool>,
 }
 
 #[derive(Serialize, Deserialize)]
 enum NoticeCommand {
+    Grow,
     Write(String),
     Ban(String),
 }
@@ -54,6 +58,7 @@ impl StateMachine for Notice {
 
     fn apply(&mut self, _: &mut Context<'_>, command: NoticeCommand) {
         match command {
+            NoticeCommand::Grow => self.padding = vec![0; 300_000],
             NoticeCommand::Write(text) => self.text = text,
             NoticeCommand::Ban(identity) => self.banned = identity,
         }
@@ -91,7 +96,7 @@ async fn show(caller: HttpCaller) -> Result<String, HttpError> {
 }
 
 async fn block_follower_in_snapshot(cluster: &Cluster) {
-    cluster.run::<Notice>(1, NoticeCommand::Write("x".repeat(300_000))).await;
+    cluster.run::<Notice>(1, NoticeCommand::Grow).await;
     cluster.snapshot(FOLLOWER).await;
     until("the follower encodes its live state", async || {
         let query = NoticeQuery::SlowDownThisNode;
