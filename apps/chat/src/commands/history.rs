@@ -12,7 +12,7 @@ use crate::commands::shared::{missing_room, parse_room, print, print_caught_up, 
 const EXAMPLES: &str = "\
 Examples:
   chat history tea
-  chat history tea --before 88210 --limit 50
+  chat history tea --before 1799535036269272 --limit 50
   chat history tea --read stale -o json";
 
 /// Print the messages of a room, oldest first
