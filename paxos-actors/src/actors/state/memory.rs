@@ -23,8 +23,9 @@ use crate::runtime::service::{AnyReplica, ApplyError, BoxedReplica};
 /// A state with a longer encoding is large: a further copy of it would matter.
 const LARGE_BYTES: u64 = 8 << 20;
 
-/// A live state of up to this size is encoded into memory, so that no replica waits for a disk.
-const BUFFERED_BYTES_MAX: u64 = 64 << 20;
+/// A state that was small at its last snapshot is encoded into memory up to this size. The leader
+/// encodes it too, so commands would otherwise wait for the disk.
+const GROWN_BYTES_MAX: u64 = 64 << 20;
 
 /// A disk is slow if the replica has waited longer than this for it during one snapshot.
 const DISK_WAIT_MAX: Duration = Duration::from_secs(1);
@@ -94,18 +95,19 @@ impl MemoryStore {
         hashed.recv().ok()?.filter(|_| is_complete)
     }
 
-    /// Begins a snapshot of the live state.
+    /// Begins a snapshot of the live state. Above `buffer_bytes`, it goes straight into its file.
     fn save_live(
         &self,
         replica: &dyn AnyReplica,
         values: Vec<(Slot, Value)>,
         schedule: &mut SnapshotSchedule,
+        buffer_bytes: u64,
     ) {
         let end = replica.next();
         let encoder = replica.snapshot_encoder();
         if let Some(jobs) = &self.jobs
             && let Some(encoder) = &encoder
-            && encoder.bytes() > BUFFERED_BYTES_MAX
+            && encoder.bytes() > buffer_bytes
         {
             let (mut to, from) = pipe();
             let live = LiveState::Piped { end, bytes: encoder.bytes(), from };
@@ -164,9 +166,9 @@ impl StateStore for MemoryStore {
         if !uses_live_state {
             self.router.send_to_snapshot_store(SnapshotInput::Create { values, state: None });
         } else if schedule.has_small_state() {
-            self.save_live(replica, values, schedule);
+            self.save_live(replica, values, schedule, GROWN_BYTES_MAX);
         } else {
-            self.pause_for(|| self.save_live(replica, values, schedule));
+            self.pause_for(|| self.save_live(replica, values, schedule, LARGE_BYTES));
         }
         Ok(())
     }
