@@ -51,6 +51,14 @@ impl EvictedLog {
         schedule.evict(self.memory_bytes, || self.logged());
     }
 
+    /// Removes the values of a snapshot that the log has, except the last, which marks its end.
+    /// They would otherwise stay in memory beside the newer ones until the snapshot is made.
+    pub(crate) fn evict_due(&self, values: &mut Vec<(Slot, Value)>) {
+        let (logged, last) = (self.logged(), values.pop());
+        values.retain(|(slot, _)| logged.around(*slot).is_none());
+        values.extend(last);
+    }
+
     /// A page of a promise that is synced. `None`: the proposer has to ask again, because of a trim
     /// or a lack of file descriptors.
     ///

@@ -60,6 +60,9 @@ impl SnapshotStore {
     ) -> Result<(), Failure> {
         let mut values = std::mem::take(&mut self.unsaved);
         values.extend(new_values);
+        if let Some(log) = &self.log {
+            log.evict_due(&mut values);
+        }
         self.router.snapshots.set_creating(true);
         let created = self.create_after(values, live);
         self.router.snapshots.set_saving(false);

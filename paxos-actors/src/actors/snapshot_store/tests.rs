@@ -1,14 +1,16 @@
 use std::sync::mpsc;
 
 use actix::{Actor, Context, Handler};
-use paxos_core::internal::{Batch, ClusterEntry, ClusterId, Replica};
-use paxos_core::{Ballot, FrameworkVersion, Membership, NodeId, StateMachine, Time};
+use paxos_core::internal::{Batch, ClusterEntry, ClusterId, Record, Replica};
+use paxos_core::{Ballot, FrameworkVersion, MemberRole, Membership, NodeId, StateMachine, Time};
 
 use super::*;
 use crate::actors::gateway::tests::sum::Sum;
 use crate::actors::log::tests::router;
 use crate::actors::state::memory::MemoryStore;
 use crate::log::memory::MemoryDisk;
+use crate::log::writer::open_log;
+use crate::log::{DataIdentity, LogOptions, format};
 
 /// Passes on the states that the apply actor would get.
 struct Apply(mpsc::Sender<FetchedState>);
@@ -111,4 +113,38 @@ async fn a_second_fetched_snapshot_is_decoded_only_after_the_first_state_is_rele
     store.on_released().unwrap();
     tokio::task::yield_now().await;
     assert_eq!(ends(), [second.next()]);
+}
+
+/// A log with the chosen values of these slots.
+fn log_with(slots: &[u64]) -> Option<EvictedLog> {
+    let mut disk = MemoryDisk::new().shared();
+    let (cluster, node) = (ClusterId(1), NodeId(1));
+    let genesis = genesis().newest().1.clone();
+    let identity = DataIdentity { cluster, node, genesis, role: MemberRole::Voter };
+    format(&mut disk, &identity, FrameworkVersion::V3).unwrap();
+    let options = LogOptions { segment_bytes: 4096, ..LogOptions::default() };
+    let (mut log, ..) = open_log(Box::new(disk), cluster, node, options, Some(1 << 20)).unwrap();
+    for slot in slots {
+        let (slot, ballot, value) = (Slot(*slot), Ballot::ZERO, Some(Value::Noop));
+        log.append(&[Record::Chosen { slot, ballot, value }]).unwrap();
+    }
+    log.evicted_log()
+}
+
+#[actix_rt::test]
+async fn a_snapshot_keeps_only_its_last_value_and_those_that_the_log_lacks() {
+    let router = router();
+    let store = SnapshotStore::new(
+        AnyService::of::<Sum>(),
+        snapshots(),
+        Arc::new(MemoryStore::new(router.clone(), 0)),
+        genesis(),
+        Apply(mpsc::channel().0).start().recipient(),
+        router,
+    );
+    let mut store = store.with_log(log_with(&[2, 3, 5, 6]));
+    // Slot 1 is missing, so the replay fails, and its values remain for the next attempt.
+    let values = (2..=6).map(|slot| (Slot(slot), Value::Noop)).collect();
+    store.create(values, LiveState::Unused).unwrap();
+    assert_eq!(store.unsaved, [(Slot(4), Value::Noop), (Slot(6), Value::Noop)]);
 }
