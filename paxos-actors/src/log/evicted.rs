@@ -54,7 +54,8 @@ impl EvictedLog {
     /// Removes the values of a snapshot that the log has, except the last, which marks its end.
     /// They would otherwise stay in memory beside the newer ones until the snapshot is made.
     pub(crate) fn evict_due(&self, values: &mut Vec<(Slot, Value)>) {
-        let (logged, last) = (self.logged(), values.pop());
+        let logged = self.logged();
+        let last = values.pop();
         values.retain(|(slot, _)| logged.around(*slot).is_none());
         values.extend(last);
     }

@@ -118,15 +118,16 @@ async fn a_second_fetched_snapshot_is_decoded_only_after_the_first_state_is_rele
 /// A log with the chosen values of these slots.
 fn log_with(slots: &[u64]) -> Option<EvictedLog> {
     let mut disk = MemoryDisk::new().shared();
-    let (cluster, node) = (ClusterId(1), NodeId(1));
+    let cluster = ClusterId(1);
+    let node = NodeId(1);
     let genesis = genesis().newest().1.clone();
     let identity = DataIdentity { cluster, node, genesis, role: MemberRole::Voter };
     format(&mut disk, &identity, FrameworkVersion::V3).unwrap();
     let options = LogOptions { segment_bytes: 4096, ..LogOptions::default() };
     let (mut log, ..) = open_log(Box::new(disk), cluster, node, options, Some(1 << 20)).unwrap();
     for slot in slots {
-        let (slot, ballot, value) = (Slot(*slot), Ballot::ZERO, Some(Value::Noop));
-        log.append(&[Record::Chosen { slot, ballot, value }]).unwrap();
+        let value = Some(Value::Noop);
+        log.append(&[Record::Chosen { slot: Slot(*slot), ballot: Ballot::ZERO, value }]).unwrap();
     }
     log.evicted_log()
 }
