@@ -51,8 +51,8 @@ impl EvictedLog {
         schedule.evict(self.memory_bytes, || self.logged());
     }
 
-    /// Removes the values of a snapshot that the log has, except the last, which marks its end.
-    /// They would otherwise stay in memory beside the newer ones until the snapshot is made.
+    /// Removes those values of a due snapshot that are in the log. They would otherwise stay in
+    /// memory beside the newer ones. The last value stays, because it marks the snapshot's end.
     pub(crate) fn evict_due(&self, values: &mut Vec<(Slot, Value)>) {
         let logged = self.logged();
         let last = values.pop();
