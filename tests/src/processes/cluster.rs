@@ -596,13 +596,16 @@ pub fn path_text(path: &Path) -> &str {
     path.to_str().expect("temporary folders have valid UTF-8 names")
 }
 
-/// Replaces a folder by a copy of another one.
+/// Replaces a folder by a copy of another one. A running node may rename a file meanwhile, so a
+/// copy that fails is repeated.
 ///
 /// # Panics
 /// If that fails.
 pub fn copy(from: impl AsRef<Path>, to: impl AsRef<Path>) {
-    fs::remove_dir_all(&to).ok();
-    let mut cp = Command::new("cp");
-    cp.arg("-a").args([from.as_ref(), to.as_ref()]);
-    run_command(cp).assert_ok();
+    until(&format!("{} is copied", from.as_ref().display()), || {
+        fs::remove_dir_all(&to).ok();
+        let mut cp = Command::new("cp");
+        cp.arg("-a").args([from.as_ref(), to.as_ref()]);
+        (run_command(cp).code == Some(0)).then_some(())
+    });
 }
