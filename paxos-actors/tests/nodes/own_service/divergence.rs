@@ -251,11 +251,20 @@ impl StateMachine for Forgetful {
 
 async fn assert_live_difference_raises_an_alarm(padding: usize) {
     let cluster = Cluster::started::<Forgetful>(3).await;
-    for command in [(padding, 10), (0, 0)] {
-        cluster.run::<Forgetful>(1, command).await;
+    let has_saved_same_slot = async |padding| {
+        cluster.run::<Forgetful>(1, (padding, 10)).await;
         cluster.catch_up().await;
+        let end = cluster.admin.read_index().await.unwrap();
         for node in 1..=3 {
             cluster.snapshot(node).await;
+        }
+        cluster.admin.read_index().await.unwrap() == end
+    };
+    has_saved_same_slot(padding).await;
+    // An election adds a slot, and only snapshots of the same slot are compared.
+    for _ in 0..3 {
+        if has_saved_same_slot(0).await {
+            break;
         }
     }
     assert_says(cluster.alarm("the states of node").await, &["not deterministic"]);

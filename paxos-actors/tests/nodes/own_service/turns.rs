@@ -59,6 +59,8 @@ async fn fill_log(cluster: &Cluster, via: u64) {
 
 async fn assert_stops(cluster: Cluster, odd: u64, leader: u64) {
     until("the odd replica has stopped", async || {
+        // After an election, the odd node could lead, and would only replay.
+        cluster.transfer_leadership(leader).await;
         fill_log(&cluster, leader).await;
         let status = cluster.admin.status(NodeId(leader)).await;
         status.is_ok_and(|status| status.differing == [NodeId(odd)])
