@@ -12,6 +12,7 @@ mod backup_health;
 mod backup_streams;
 mod backups;
 mod callers;
+mod cancelled_calls;
 mod certificates;
 mod changed_results;
 mod chat;

@@ -248,3 +248,6 @@ impl SnapshotKind for MemoryStore {
         }
     }
 }
+
+#[cfg(test)]
+mod tests;
