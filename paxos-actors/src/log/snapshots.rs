@@ -215,20 +215,33 @@ impl Snapshots {
         let names = names_in(&mut *disk)?;
         let mut found = Vec::new();
         for (end, name) in names.into_iter().filter_map(|name| Some((end_of(&name)?, name))) {
-            let path = disk.path().join(&name);
-            let header = disk.read_at(&name, 0, HEADER)?;
-            let manifest = manifest_of(&header).filter(|manifest| manifest.end == end);
-            let trouble = match &manifest {
-                None => other_release(&header).or(Some("its header is not that of this snapshot")),
-                Some(_) if whole => read_content(&mut *disk, &name, cluster)?
-                    .and_then(|content| check_version(&content.state))
-                    .err(),
-                Some(_) => None,
-            };
-            let bytes = manifest.map_or(0, |manifest| manifest.bytes);
-            found.push(SnapshotReport { path, end, bytes, trouble });
+            match Self::inspect_file(&mut *disk, &name, end, whole.then_some(cluster)) {
+                // A running node deletes its older snapshots.
+                Err(error) if error.is_not_found() => {}
+                report => found.push(report?),
+            }
         }
         Ok(found)
+    }
+
+    /// Reads only the header, unless it gets the cluster for the checksum.
+    fn inspect_file(
+        disk: &mut dyn Disk,
+        name: &str,
+        end: Slot,
+        cluster: Option<ClusterId>,
+    ) -> Result<SnapshotReport, DiskError> {
+        let header = disk.read_at(name, 0, HEADER)?;
+        let manifest = manifest_of(&header).filter(|manifest| manifest.end == end);
+        let trouble = match (&manifest, cluster) {
+            (None, _) => other_release(&header).or(Some("its header is not that of this snapshot")),
+            (Some(_), Some(cluster)) => read_content(disk, name, cluster)?
+                .and_then(|content| check_version(&content.state))
+                .err(),
+            (Some(_), None) => None,
+        };
+        let bytes = manifest.map_or(0, |manifest| manifest.bytes);
+        Ok(SnapshotReport { path: disk.path().join(name), end, bytes, trouble })
     }
 
     /// Checks the bytes of a snapshot and returns the first slot that it does not cover and the

@@ -45,6 +45,22 @@ fn the_newest_snapshots_are_kept_and_readable() {
 }
 
 #[test]
+fn an_inspection_skips_the_snapshots_that_a_running_node_deletes() {
+    let disk = MemoryDisk::new().shared();
+    let mut snapshots = open(&disk, 2).unwrap();
+    snapshots.save(Slot(1), &state(1)).unwrap();
+    let node = std::thread::spawn(move || {
+        (2..2000).for_each(|end| snapshots.save(Slot(end), &state(end)).unwrap());
+    });
+    let inspect = || Snapshots::inspect(Box::new(disk.clone()), CLUSTER, true).unwrap();
+    while !node.is_finished() {
+        assert!(inspect().iter().all(|report| report.trouble.is_none()));
+    }
+    node.join().unwrap();
+    assert_eq!(inspect().len(), 2);
+}
+
+#[test]
 fn clus4_a_crash_at_every_step_keeps_the_old_or_the_new_snapshot() {
     let mut random = Random::new(1);
     let mut seen_both = [false; 2];

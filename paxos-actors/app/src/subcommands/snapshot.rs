@@ -182,7 +182,12 @@ fn decode_all<S: StateMachine>(node: &NodeOptions) -> anyhow::Result<()> {
         let unusable = |why: &str| {
             Fault::new(Exit::Disk, format!("{} cannot be decoded: {why}", path.display()))
         };
-        let content = SnapshotContent::read(config.cluster.cluster, &mut File::open(&path)?)?;
+        let mut file = match File::open(&path) {
+            // A running node deletes its older snapshots.
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => continue,
+            file => file?,
+        };
+        let content = SnapshotContent::read(config.cluster.cluster, &mut file)?;
         decode_state::<S>(&content.map_err(unusable)?.state).map_err(|error| unusable(&error.0))?;
     }
     Ok(())
