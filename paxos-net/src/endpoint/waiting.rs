@@ -45,8 +45,7 @@ const DIAL_MEMORY: Duration = Duration::from_secs(5);
 /// Returns the present answer of the node.
 pub type WaitingAnswer = Arc<dyn Fn() -> WaitingPeer + Send + Sync>;
 
-/// The port of a node that waits. It needs a runtime with one thread: it ends other handshakes
-/// before its certificate is sent, which the dialling side would report as that of a wrong node.
+/// The port of a node that waits. A member or a client that dials it recognises its certificate.
 pub struct WaitingEndpoint {
     quic: quinn::Endpoint,
     socket: Arc<dyn AsyncUdpSocket>,
@@ -56,7 +55,7 @@ pub struct WaitingEndpoint {
 }
 
 /// The attempt of a member to reach another one at this port. It proves nothing, because the
-/// handshake ends before the certificates are sent.
+/// handshake ends before the caller has shown its certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct MemberDial {
     /// The cluster in the server name.

@@ -1,9 +1,7 @@
 //! The TLS configuration: version 1.3, certificates on both sides, no resumed sessions.
-//!
-//! It keeps the key exchange that rustls prefers, P-384. That takes a third of the processor time
-//! of a short command, but rustls ranks the faster curves as weakened.
 
 pub(crate) mod choice;
+mod post_quantum;
 mod verifier;
 
 use std::any::Any;
@@ -14,6 +12,7 @@ use std::time::Duration;
 use quinn::crypto::rustls::{HandshakeData, QuicClientConfig, QuicServerConfig};
 use rustls::client::Resumption;
 use rustls::crypto::CryptoProvider;
+use rustls::crypto::ring::kx_group::X25519;
 use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::version::TLS13;
@@ -25,6 +24,7 @@ use tokio::sync::watch;
 use crate::pki::chain::Certificate;
 use crate::pki::credentials::{Credentials, ring_provider};
 use crate::pki::identity::{Identity, IdentityRole};
+use crate::transport::tls::post_quantum::X25519MlKem768;
 use crate::transport::tls::verifier::ChainVerifier;
 use crate::wire::codec::{ALPNS, Codec, Protocol};
 use crate::wire::discovery::DISCOVERY_ALPN;
@@ -94,8 +94,10 @@ pub(crate) fn alpn_of(handshake_data: Box<dyn Any>) -> Option<Vec<u8>> {
 }
 
 /// Not the default provider of the process, because another library may have set it.
-pub(crate) fn provider() -> Arc<CryptoProvider> {
-    Arc::new(ring_provider())
+pub fn provider() -> Arc<CryptoProvider> {
+    let mut provider = ring_provider();
+    provider.kx_groups.insert(0, &X25519MlKem768);
+    Arc::new(provider)
 }
 
 fn chain_verifier(credentials: &Credentials) -> Result<ChainVerifier, TlsError> {
@@ -169,7 +171,10 @@ pub(crate) fn client_config(
     credentials: &Credentials,
     alpn: &str,
 ) -> Result<ClientConfig, TlsError> {
-    let mut config = ClientConfig::builder_with_provider(provider())
+    // rustls sends a share for both. An older node must not be able to prefer a third group: while
+    // it waits for its cluster, it drops a connection for which it has to ask for another share.
+    let provider = CryptoProvider { kx_groups: vec![&X25519MlKem768, X25519], ..ring_provider() };
+    let mut config = ClientConfig::builder_with_provider(Arc::new(provider))
         .with_protocol_versions(&[&TLS13])?
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(chain_verifier(credentials)?))
@@ -205,6 +210,7 @@ mod tests {
     use crate::pki::authority::Authority;
     use paxos_core::NodeId;
     use paxos_core::internal::ClusterId;
+    use rustls::{ClientConnection, HandshakeKind, NamedGroup, ServerConnection};
 
     fn credentials() -> Credentials {
         let cluster = ClusterId(0xfeed);
@@ -222,6 +228,32 @@ mod tests {
         let client = client_config(&credentials(), "paxos-peer/1").unwrap();
         assert!(!client.enable_early_data);
         assert_eq!(client.alpn_protocols, [b"paxos-peer/1"]);
+    }
+
+    /// The group that a node with this provider takes from the first ClientHello.
+    fn group_without_retry(provider: Arc<CryptoProvider>) -> NamedGroup {
+        let credentials = credentials();
+        let server = ServerConfig::builder_with_provider(provider)
+            .with_protocol_versions(&[&TLS13])
+            .unwrap()
+            .with_no_client_auth()
+            .with_single_cert(credentials.chain().to_vec(), credentials.key().clone_key());
+        let mut server = ServerConnection::new(Arc::new(server.unwrap())).unwrap();
+        let client = Arc::new(client_config(&credentials, "paxos-peer/1").unwrap());
+        let mut client = ClientConnection::new(client, "node".try_into().unwrap()).unwrap();
+        let mut hello = Vec::new();
+        client.write_tls(&mut hello).unwrap();
+        server.read_tls(&mut hello.as_slice()).unwrap();
+        server.process_new_packets().unwrap();
+        assert_eq!(server.handshake_kind(), Some(HandshakeKind::Full));
+        server.negotiated_key_exchange_group().unwrap().name()
+    }
+
+    #[test]
+    fn the_key_exchange_is_post_quantum_and_an_older_node_needs_no_retry() {
+        let own = server_config(&credentials()).unwrap().crypto_provider().clone();
+        assert_eq!(group_without_retry(own), NamedGroup::X25519MLKEM768);
+        assert_eq!(group_without_retry(Arc::new(ring_provider())), NamedGroup::X25519);
     }
 
     #[test]

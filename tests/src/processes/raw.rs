@@ -7,7 +7,7 @@ use paxos_core::internal::{ClusterId, VersionEnvelope};
 use paxos_core::{FrameworkVersion, NodeId};
 use paxos_net::internal::{
     CLIENT_FRAME_MAX, ClientHello, ClientRequest, ClientResponse, ClientWelcome, Codec,
-    FrameDecoder, VERSION, append, decode_response, ring_provider, server_name,
+    FrameDecoder, VERSION, append, decode_response, provider, server_name,
 };
 use quinn::crypto::rustls::QuicClientConfig;
 use quinn::{ClientConfig, Connection, ConnectionError, Endpoint, RecvStream, SendStream};
@@ -180,8 +180,7 @@ pub fn tls_config(folder: &Path, shows_certificate: bool) -> rustls::ClientConfi
         |name| CertificateDer::from_pem_file(folder.join(name)).expect("the certificate is valid");
     let mut roots = rustls::RootCertStore::empty();
     roots.add(certificate("ca.pem")).expect("the certificate belongs to an authority");
-    let provider = Arc::new(ring_provider());
-    let config = rustls::ClientConfig::builder_with_provider(provider)
+    let config = rustls::ClientConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&rustls::version::TLS13])
         .expect("the provider has TLS 1.3")
         .with_root_certificates(roots);

@@ -1,9 +1,9 @@
 //! A node without data takes the place of the member that its cluster dials at its port.
 //!
-//! A dial proves nothing, because its handshake ends before any certificate. It only selects the
-//! node. The certificate of a listed peer must prove the cluster, and the leader still guards the
-//! rejoin. If no listed peer has the cluster, the host asks the callers instead: its list need not
-//! have the members that were added later.
+//! A dial proves nothing, because its handshake ends before the caller's certificate. It only
+//! selects the node. The certificate of a listed peer must prove the cluster, and the leader still
+//! guards the rejoin. If no listed peer has the cluster, the host asks the callers instead: its
+//! list need not have the members that were added later.
 //!
 //! A host writes `cluster.toml` only after a quorum has answered. Otherwise one survivor without a
 //! quorum would mark each emptied host again, and these would refuse the restore. The host creates

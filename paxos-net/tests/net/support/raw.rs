@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use paxos_net::internal::{Leaf, ring_provider, server_name};
+use paxos_net::internal::{Leaf, provider, server_name};
 use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
 use quinn::{ClientConfig, Connection, ConnectionError, Endpoint, RecvStream, ServerConfig};
 use rustls::crypto::CryptoProvider;
@@ -25,9 +25,8 @@ pub async fn dial(
 ) -> Result<(Endpoint, Connection), ConnectionError> {
     let mut roots = rustls::RootCertStore::empty();
     roots.add(CertificateDer::from_pem_slice(authority.as_bytes()).unwrap()).unwrap();
-    let provider =
-        Arc::new(CryptoProvider { kx_groups: vec![X25519, SECP384R1], ..ring_provider() });
-    let builder = rustls::ClientConfig::builder_with_provider(provider)
+    let older = CryptoProvider { kx_groups: vec![X25519, SECP384R1], ..(*provider()).clone() };
+    let builder = rustls::ClientConfig::builder_with_provider(Arc::new(older))
         .with_protocol_versions(&[&rustls::version::TLS13])
         .unwrap()
         .with_root_certificates(roots);
@@ -51,8 +50,7 @@ pub async fn dial(
 pub fn listen(leaf: &Leaf, alpn: &str) -> Endpoint {
     let chain = vec![CertificateDer::from_pem_slice(leaf.certificate.as_bytes()).unwrap()];
     let key = PrivateKeyDer::from_pem_slice(leaf.key.as_bytes()).unwrap();
-    let provider = Arc::new(ring_provider());
-    let mut config = rustls::ServerConfig::builder_with_provider(provider)
+    let mut config = rustls::ServerConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&rustls::version::TLS13])
         .unwrap()
         .with_no_client_auth()

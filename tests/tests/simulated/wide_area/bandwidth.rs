@@ -5,6 +5,7 @@ use std::time::Duration;
 use paxos_actors::client::CongestionControl;
 use paxos_actors::config::TimerMode;
 use paxos_core::NodeId;
+use paxos_net::ClientConfig;
 use paxos_virtual::{ByteBudget, Demand, LinkProfile, PaddedAdd, PaddedSum, in_virtual_time};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -27,9 +28,11 @@ fn share_of_link(bytes: u64, time: Duration) -> f64 {
 
 /// Four clients of a node each run `count` commands of this size. None may fail.
 async fn load(world: &mut World, node: NodeId, count: u64, bytes: u64) -> Demand {
+    // A relayed command crosses two links, so it gets twice the time.
+    let links = if node == world.leader() { 1 } else { 2 };
     let mut clients = JoinSet::new();
     for _ in 0..4 {
-        let client = world.client(node);
+        let client = world.client(node).with_timeout(links * ClientConfig::TIMEOUT);
         clients.spawn(async move {
             for _ in 0..count {
                 client.execute_as::<PaddedSum>(&PaddedAdd::new(1, bytes)).await.unwrap();
