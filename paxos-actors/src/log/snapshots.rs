@@ -224,7 +224,7 @@ impl Snapshots {
         Ok(found)
     }
 
-    /// Reads only the header, unless it gets the cluster for the checksum.
+    /// With a `cluster`, it verifies the whole file. Otherwise it reads only the header.
     fn inspect_file(
         disk: &mut dyn Disk,
         name: &str,

@@ -434,10 +434,7 @@ pub(super) fn read_key(path: &Path) -> Result<String, CredentialsError> {
 
 /// The other provider of rustls needs a large C library. In each process, that library gathers
 /// entropy for longer than a whole command takes.
-#[allow(
-    deprecated,
-    reason = "for its lack of a post-quantum key exchange, which the transport adds"
-)]
+#[allow(deprecated, reason = "rustls 0.23.48 deprecates ring for its lack of post-quantum TLS")]
 pub(crate) fn ring_provider() -> CryptoProvider {
     rustls::crypto::ring::default_provider()
 }

@@ -171,8 +171,8 @@ pub(crate) fn client_config(
     credentials: &Credentials,
     alpn: &str,
 ) -> Result<ClientConfig, TlsError> {
-    // rustls sends a share for both. An older node must not be able to prefer a third group: while
-    // it waits for its cluster, it drops a connection for which it has to ask for another share.
+    // rustls sends a key share for both groups. A third group could cause a HelloRetryRequest,
+    // after which an older node that waits for its cluster drops the connection.
     let provider = CryptoProvider { kx_groups: vec![&X25519MlKem768, X25519], ..ring_provider() };
     let mut config = ClientConfig::builder_with_provider(Arc::new(provider))
         .with_protocol_versions(&[&TLS13])?

@@ -600,7 +600,7 @@ pub fn path_text(path: &Path) -> &str {
 /// copy that fails is repeated.
 ///
 /// # Panics
-/// If that fails.
+/// If no copy succeeds in time.
 pub fn copy(from: impl AsRef<Path>, to: impl AsRef<Path>) {
     until(&format!("{} is copied", from.as_ref().display()), || {
         fs::remove_dir_all(&to).ok();

@@ -1,8 +1,8 @@
 //! X25519MLKEM768, the key exchange that browsers and the default provider of rustls prefer.
 //!
-//! `ring` lacks it. Its best group is P-384, which takes many times as long, and gives no
-//! protection against quantum computers. So this file joins its X25519 with `ml-kem`. In each
-//! share and in the secret, the bytes of ML-KEM come first.
+//! `ring` lacks it, and would use P-384, which is slower and not post-quantum. So this file
+//! combines the X25519 of `ring` with `ml-kem`. In each key share and in the secret, the bytes of
+//! ML-KEM come first.
 
 use ml_kem::ml_kem_768::{Ciphertext, DecapsulationKey, EncapsulationKey};
 use ml_kem::{Decapsulate, Encapsulate, Kem, KeyExport, MlKem768, TryKeyInit};
@@ -98,7 +98,7 @@ mod tests {
         assert_ne!(first[32..], second[32..]);
     }
 
-    /// Shares of a wrong length, and one whose point on the curve gives a known secret.
+    /// Shares of a wrong length, and one with a low-order point.
     fn spoiled(share: &[u8]) -> [Vec<u8>; 5] {
         let (kem, curve) = split(share).unwrap();
         [
