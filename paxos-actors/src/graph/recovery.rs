@@ -252,7 +252,8 @@ impl State {
             (committer, retention(config, &snapshots, first, next))
         });
         let (mut committer, retention) = database.unzip();
-        replay(&mut applier, committer.as_mut(), divergence, &config.supervision.call)?;
+        let free_bytes = log.free_bytes().unwrap_or(0);
+        replay(&mut applier, committer.as_mut(), divergence, &config.supervision.call, free_bytes)?;
         let snapshot_sync = snapshot_sync(me, options.fetch_bytes_per_second, folder.is_some());
         let first_messages = first_messages(&learner, &snapshots, retention.as_ref());
         Ok(State {

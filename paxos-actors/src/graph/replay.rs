@@ -23,17 +23,18 @@ use crate::runtime::service::{AnyReplica, ApplyError, SlotWatch};
 pub(super) const LOG_TARGET: &str = "paxos_actors::start";
 
 /// Applies slots until none is left, or one waits: for a verdict, for disk space, or because a
-/// hook has failed in it.
+/// hook has failed in it. `free_bytes` is the free space on the disk of the log.
 pub(super) fn replay(
     applier: &mut Applier,
     committer: Option<&mut Committer>,
     divergence: &mut DivergenceCheck,
     call: &Arc<CurrentCall>,
+    free_bytes: u64,
 ) -> Result<(), StartError> {
     let begun = Instant::now();
     let space = committer.as_ref().map(|committer| committer.folder.space(0));
-    let mut node =
-        StartingNode { committer, is_full: space == Some(DiskSpace::Full), divergence, call };
+    let is_full = space == Some(DiskSpace::Full);
+    let mut node = StartingNode { committer, is_full, free_bytes, divergence, call };
     let mut commands = 0;
     while let ApplyStep::Completed { applied, .. } = applier.replay(&mut node)? {
         commands += applied.outcomes.len();
@@ -56,6 +57,7 @@ struct StartingNode<'a> {
     committer: Option<&'a mut Committer>,
     /// Whether the disk has no room for a commit.
     is_full: bool,
+    free_bytes: u64,
     divergence: &'a mut DivergenceCheck,
     call: &'a Arc<CurrentCall>,
 }
@@ -106,12 +108,12 @@ impl StateStore for StartingNode<'_> {
     fn save_if_due(
         &mut self,
         replica: &mut dyn AnyReplica,
-        _: &mut SnapshotSchedule,
+        schedule: &mut SnapshotSchedule,
     ) -> Result<(), ApplyError> {
-        if let Some(committer) = &mut self.committer
-            && !self.is_full
-        {
-            self.is_full = !committer.commit_if_wanted(replica)?;
+        match &mut self.committer {
+            Some(_) if self.is_full => {}
+            Some(committer) => self.is_full = !committer.commit_if_wanted(replica)?,
+            None => schedule.skip_unless_overdue(self.free_bytes),
         }
         Ok(())
     }

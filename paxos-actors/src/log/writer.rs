@@ -608,7 +608,7 @@ impl Log {
     }
 
     /// `None`: the disk is full.
-    fn free_bytes(&self) -> Option<u64> {
+    pub(crate) fn free_bytes(&self) -> Option<u64> {
         (!self.full).then(|| self.disk.free_bytes().unwrap_or(u64::MAX))
     }
 

@@ -151,17 +151,27 @@ impl SnapshotSchedule {
     /// every second round, and any other node in each.
     pub fn skip_round(&mut self, turn: Option<Turn>, spare_bytes: u64) {
         let Some(passed) = self.passed else { return };
-        if self.regular == 0 || self.wanted || self.has_small_state() {
-            return;
-        }
         let round_bytes = self.round_bytes();
         let round = passed / round_bytes;
         let is_own_round = passed.is_multiple_of(round_bytes)
             && (round.is_multiple_of(COMMON_ROUNDS)
                 || turn.is_none_or(|turn| turn == Turn::of(round)));
-        // Otherwise, each change of the leader could move a node into the group that skips next.
+        if !is_own_round {
+            self.skip_unless_overdue(spare_bytes);
+        }
+    }
+
+    /// Like [`skip_round`](Self::skip_round), for a round that is not this node's. A starting node
+    /// treats each round in its log so: it has probably skipped them before, and a snapshot of a
+    /// past slot would need a second state in memory.
+    pub fn skip_unless_overdue(&mut self, spare_bytes: u64) {
+        if self.regular == 0 || self.wanted || self.has_small_state() {
+            return;
+        }
+        let round_bytes = self.round_bytes();
+        // Otherwise, each restart or change of the leader could make a node skip a further round.
         let is_overdue = self.regular_bytes + self.interval() / 2 >= round_bytes.saturating_mul(2);
-        if !is_own_round && !is_overdue && spare_bytes / SPARE_INTERVALS >= round_bytes {
+        if !is_overdue && spare_bytes / SPARE_INTERVALS >= round_bytes {
             self.regular = 0;
         }
     }

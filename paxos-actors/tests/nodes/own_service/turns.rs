@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use paxos_core::{Context, Encoding, NodeId, ReadLevel, StateMachine};
+use paxos_core::{Context, Encoding, NodeId, ReadLevel, Slot, StateMachine};
 use serde::{Deserialize, Serialize};
 
 use super::fixtures::Cluster;
@@ -92,5 +92,49 @@ async fn an_odd_replay_on_the_leader_raises_an_alarm() {
         alarms.unwrap_or_default().iter().any(|alarm| alarm.contains("the states of node"))
     })
     .await;
+    cluster.stop_all().await;
+}
+
+/// Restarts a single node with this many quarters of a round in its log after the snapshot.
+/// Returns the end of that snapshot and of the log.
+async fn restarted_behind(quarters: usize) -> (Cluster, Slot, Slot) {
+    let mut cluster = Cluster::init::<Bribed>(1);
+    let every_bytes = std::mem::replace(&mut cluster.file.snapshots.every_bytes, 1 << 30);
+    cluster.start_all::<Bribed>().await;
+    fill_log(&cluster, 1).await;
+    cluster.snapshot(1).await;
+    for _ in 0..quarters {
+        fill_log(&cluster, 1).await;
+    }
+    let saved = snapshot_end(&cluster).await;
+    let logged = cluster.admin.read_index().await.unwrap();
+    cluster.file.snapshots.every_bytes = every_bytes;
+    cluster.restart::<Bribed>(1).await;
+    (cluster, saved, logged)
+}
+
+async fn snapshot_end(cluster: &Cluster) -> Slot {
+    cluster.catch_up().await;
+    cluster.admin.status(NodeId(1)).await.unwrap().status.snapshot_end
+}
+
+#[actix_rt::test]
+async fn a_start_makes_no_snapshot_for_one_skipped_round() {
+    let (cluster, saved, logged) = restarted_behind(4).await;
+    let mut next = saved;
+    until("the next snapshot is saved", async || {
+        fill_log(&cluster, 1).await;
+        next = snapshot_end(&cluster).await;
+        next > saved
+    })
+    .await;
+    assert!(next > logged, "{next} is within the log of the start, which ends at {logged}");
+    cluster.stop_all().await;
+}
+
+#[actix_rt::test]
+async fn a_start_makes_an_overdue_snapshot() {
+    let (cluster, saved, _) = restarted_behind(9).await;
+    until("the snapshot is saved", async || snapshot_end(&cluster).await > saved).await;
     cluster.stop_all().await;
 }
