@@ -137,6 +137,9 @@ impl Applier {
     /// # Errors
     /// If the service, its store or the disk fails.
     pub fn replay(&mut self, host: &mut dyn ApplyHost) -> Result<ApplyStep, ApplyError> {
+        if let Some(log) = &self.log {
+            log.evict_replayed(&mut self.snapshot_schedule);
+        }
         self.held.read_page()?;
         self.step(host)
     }

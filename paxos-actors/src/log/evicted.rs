@@ -18,6 +18,9 @@ use super::slot_index::{FramePlace, SlotIndex};
 const PAGE_VALUES: usize = 32 << 10;
 const PAGE_BYTES: usize = 8 << 20;
 
+/// A start keeps about this many bytes of the values that it has replayed.
+const REPLAYED_BYTES: usize = 1 << 20;
+
 /// The part of a log that the roles have evicted. It can be read on any thread, beside the writer.
 ///
 /// Invariant: a read has seen every record of its slots that was written before it began, or it has
@@ -49,6 +52,12 @@ impl EvictedLog {
     /// Removes old values from a schedule. Call it after each slot.
     pub fn evict_from(&self, schedule: &mut SnapshotSchedule) {
         schedule.evict(self.memory_bytes, || self.logged());
+    }
+
+    /// Removes nearly all values from the schedule of a starting node. In a running node, the roles
+    /// hold the same values, so they cost no further memory. A start reads a long log again.
+    pub(crate) fn evict_replayed(&self, schedule: &mut SnapshotSchedule) {
+        schedule.evict(REPLAYED_BYTES, || self.logged().with_memory_up_to(REPLAYED_BYTES));
     }
 
     /// Removes those values of a due snapshot that are in the log. They would otherwise stay in

@@ -4,7 +4,7 @@ use std::assert_matches;
 use std::collections::BTreeMap;
 
 use paxos_actors::internal::{
-    AnyReplica, Applier, ApplyError, ApplyHost, ApplyOutput, ApplyStep, Disk, LogOptions,
+    AnyReplica, Applier, ApplyError, ApplyHost, ApplyOutput, ApplyStep, Disk, Log, LogOptions,
     OpenedGate, StateStore, open_log,
 };
 use paxos_core::internal::{
@@ -85,14 +85,12 @@ fn disk_with_a_drop() -> Machine {
     machine
 }
 
-/// Starts from a snapshot or from the empty state, and ends without a shutdown after at most
-/// `slots` slots. Returns their results, and a snapshot of the last state.
-fn run(
+/// Starts from a snapshot or from the empty state. No slot is replayed yet.
+fn start(
     machine: &Machine,
     memory_bytes: Option<usize>,
     snapshot: Option<&[u8]>,
-    slots: usize,
-) -> (Results, Vec<u8>) {
+) -> (Applier, Log) {
     let disk = Box::new(machine.disk.clone());
     let (log, recovered, _) =
         open_log(disk, CLUSTER, NODE, LogOptions::default(), memory_bytes).unwrap();
@@ -106,6 +104,18 @@ fn run(
     let events = EventBufferOptions::default();
     let mut applier = Applier::new(Box::new(replica), gate, schedule, events, &log).unwrap();
     applier.learn(&mut learner, &recovered, &ForkCheck::new(NODE, &[])).unwrap();
+    (applier, log)
+}
+
+/// Starts, and ends without a shutdown after at most `slots` slots. Returns their results, and a
+/// snapshot of the last state.
+fn run(
+    machine: &Machine,
+    memory_bytes: Option<usize>,
+    snapshot: Option<&[u8]>,
+    slots: usize,
+) -> (Results, Vec<u8>) {
+    let (mut applier, _log) = start(machine, memory_bytes, snapshot);
     let mut results = Results::new();
     while results.len() < slots
         && let ApplyStep::Completed { slot, applied, .. } = applier.replay(&mut Alone).unwrap()
@@ -142,4 +152,26 @@ fn a_stop_after_any_slot_changes_no_reply_event_or_hash() {
             assert_eq!(end, last_state, "after {stop}");
         }
     }
+}
+
+#[test]
+fn a_start_keeps_few_of_the_replayed_values_in_memory() {
+    let machine = Machine::new();
+    let mut log = machine.start();
+    for slot in 1..=40 {
+        let add = Operation::RunOnce {
+            key: IdempotencyKey::new(&slot.to_string(), &[1]),
+            command: vec![1].into(),
+        };
+        let value = Some(batch_of(slot, &format!("client/{}", "a".repeat(100_000)), add));
+        log.append(&[Record::Chosen { slot: Slot(slot), ballot: ballot(1), value }]).unwrap();
+    }
+    drop(log);
+
+    let (mut applier, _log) = start(&machine, Some(3 << 20), None);
+    while let ApplyStep::Completed { .. } = applier.replay(&mut Alone).unwrap() {}
+    applier.parts().snapshot_schedule.request();
+    let kept = applier.parts().snapshot_schedule.due().unwrap();
+    assert_eq!(kept.last().unwrap().0, Slot(40));
+    assert!(kept.len() < 20, "{} values of 100 kB are in memory", kept.len());
 }

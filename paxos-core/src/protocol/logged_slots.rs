@@ -28,6 +28,12 @@ impl LoggedSlots {
         LoggedSlots { ranges: Vec::new(), memory_bytes }
     }
 
+    /// Lowers the bytes of the newest values that stay in memory in any case.
+    #[must_use]
+    pub fn with_memory_up_to(self, bytes: usize) -> Self {
+        LoggedSlots { memory_bytes: self.memory_bytes.min(bytes), ..self }
+    }
+
     /// Whether this many bytes of new values are worth an eviction, which visits all values.
     pub fn is_eviction_due(new_bytes: usize, memory_bytes: usize) -> bool {
         new_bytes >= memory_bytes / 4

@@ -161,9 +161,9 @@ impl SnapshotSchedule {
         }
     }
 
-    /// Like [`skip_round`](Self::skip_round), for a round that is not this node's. A starting node
-    /// treats each round in its log so: it has probably skipped them before, and a snapshot of a
-    /// past slot would need a second state in memory.
+    /// Gives up the due regular snapshot of a large state, unless it is requested or overdue, or
+    /// space is short. A starting node calls it for each slot in its log: it has probably skipped
+    /// those rounds before, and a snapshot of a past slot would need a second state in memory.
     pub fn skip_unless_overdue(&mut self, spare_bytes: u64) {
         if self.regular == 0 || self.wanted || self.has_small_state() {
             return;
