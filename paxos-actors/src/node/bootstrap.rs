@@ -269,6 +269,9 @@ pub enum InitError {
         /// The highest version that this program supports.
         supports: u32,
     },
+    /// This program would misread the commands of the given state, for this reason.
+    #[error("the types of this program do not fit the state: {0}")]
+    Types(String),
     /// The snapshot could not be written.
     #[error(transparent)]
     Snapshot(#[from] SnapshotError),

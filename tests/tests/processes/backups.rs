@@ -10,6 +10,7 @@ use paxos_actors::internal::Snapshots;
 use paxos_core::StateMachine;
 use paxos_core::internal::Replica;
 use paxos_tests::processes::cluster::path_text;
+use paxos_tests::processes::output::run_app;
 use paxos_tests::processes::{Cluster, Load, run};
 use paxos_tests::short_or_full;
 use rustix::process::Signal;
@@ -224,6 +225,9 @@ fn an_admin_can_create_list_and_verify_snapshots() {
         let listed: serde_json::Value = serde_json::from_str(listed.assert_ok()).unwrap();
         assert_eq!(listed["snapshots"].as_array().unwrap().len(), 1, "{listed}");
     }
+    let file = cluster.file();
+    run_app("chat", ["snapshot", "verify", "--node", "1", "--cluster", path_text(&file)])
+        .assert_error(78, &["counter"]);
     cluster
         .run_as_admin(&["snapshot", "now", "--node", "9"])
         .assert_error(78, &["names no node 9"]);

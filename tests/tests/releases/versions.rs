@@ -1,11 +1,17 @@
 //! What operators see of versions, refused nodes and formats from the future.
 
 use std::fs;
+use std::time::Duration;
 
+use counter::CounterService;
+use lock::LockServiceV2;
 use paxos_actors::NodeConfig;
 use paxos_actors::internal::{Directory, Snapshots, format};
-use paxos_core::internal::{Replica, VersionEnvelope};
-use paxos_core::{Configurations, FrameworkVersion, Membership, NodeId, Slot};
+use paxos_core::internal::{Announcer, Batch, Replica, VersionEnvelope};
+use paxos_core::{
+    Ballot, Configurations, FrameworkVersion, LocalMessage, Membership, NodeId, Proposal, Slot,
+    StateMachine, Time,
+};
 use paxos_tests::processes::binary::APPS;
 use paxos_tests::processes::until;
 use serde_json::Value;
@@ -88,22 +94,54 @@ fn a_format_from_the_future_is_not_called_damaged() {
 }
 
 /// Release 056cc99 stored such snapshots, with a valid checksum.
-#[test]
-fn a_snapshot_that_decodes_only_in_part_fails_verify_and_restore() {
+/// A stopped counter with this snapshot. The folder of the cluster is also a backup of it.
+fn with_snapshot<S: StateMachine>(change: impl FnOnce(&mut Replica<S>)) -> SampleCluster {
     let cluster = SampleCluster::empty("counter");
     cluster.run("init --nodes ADDRESS").assert_ok();
     let id = cluster.file().cluster;
     let genesis = Membership::of_voters(cluster.file().nodes).unwrap().with_service("counter", 1);
-    let state = Replica::<lock::LockServiceV2>::new(Configurations::genesis(genesis)).snapshot();
+    let mut replica = Replica::<S>::new(Configurations::genesis(genesis));
+    change(&mut replica);
+    let end = replica.next().0;
     let folder = cluster.path("node-1/data/snapshots");
     let mut snapshots = Snapshots::open(Box::new(Directory::new(&folder)), id, 1).unwrap();
-    snapshots.save(Slot(1), &state).unwrap();
-    cluster.run("snapshot verify --node 1").assert_error(74, &["9 bytes are left over"]);
+    snapshots.save(Slot(end), &replica.snapshot()).unwrap();
 
-    let snapshot = folder.join("snapshot-00000000000000000001.snap");
+    let snapshot = folder.join(format!("snapshot-{end:020}.snap"));
+    let slot = end - 1;
     let bytes = fs::copy(snapshot, cluster.path("state.snap")).unwrap();
-    let manifest = format!(r#"{{"version":1,"cluster":"{id}","slot":0,"bytes":{bytes}}}"#);
+    let manifest = format!(r#"{{"version":1,"cluster":"{id}","slot":{slot},"bytes":{bytes}}}"#);
     fs::write(cluster.path("backup.json"), manifest).unwrap();
-    cluster.run("restore . --nodes ADDRESS --dir new").assert_error(74, &["9 bytes are left over"]);
+    cluster
+}
+
+fn assert_state_is_refused(cluster: &SampleCluster, code: i32, reason: &str) {
+    for line in
+        ["snapshot verify --node 1", "backup --verify .", "restore . --nodes ADDRESS --dir new"]
+    {
+        cluster.run(line).assert_error(code, &[reason]);
+    }
     assert!(!cluster.path("new").exists());
+}
+
+#[test]
+fn a_snapshot_that_decodes_only_in_part_fails_verify_and_restore() {
+    let cluster = with_snapshot::<LockServiceV2>(|_| {});
+    assert_state_is_refused(&cluster, 74, "9 bytes are left over");
+}
+
+#[test]
+fn a_program_with_other_commands_fails_verify_and_restore() {
+    let cluster = with_snapshot::<CounterService>(|replica| {
+        let by = Ballot { round: 1, node: NodeId(1), incarnation: 1 };
+        let mut announcer = Announcer::new(Replica::<LockServiceV2>::types().in_version(1));
+        let Some(LocalMessage::Propose { proposal: Proposal::Commands(bytes), .. }) =
+            announcer.propose(Time(0), by, Duration::from_secs(1_800_000_000), 1)
+        else {
+            panic!("a new leader announces its types");
+        };
+        let batch = Batch { stamp: Time(0), by, bytes };
+        replica.apply(replica.next(), &paxos_core::Value::Commands(batch)).unwrap();
+    });
+    assert_state_is_refused(&cluster, 78, "the types of this program do not fit");
 }

@@ -9,6 +9,8 @@ use clap::{Args, Subcommand};
 use paxos_actors::internal::{
     SnapshotContent, SnapshotReport, Snapshots, failure_of, save_snapshot,
 };
+use paxos_actors::node::bootstrap::InitError;
+use paxos_core::internal::{Replica, service_of_snapshot};
 use paxos_core::{NodeId, StateMachine};
 use serde::Serialize;
 
@@ -16,7 +18,7 @@ use crate::cli::exit::{Exit, Fault};
 use crate::cli::node_options::NodeOptions;
 use crate::cli::options::Common;
 use crate::cli::output::Output;
-use crate::subcommands::backup::{decode_state, show_state};
+use crate::subcommands::backup::{require_fitting_types, show_state};
 
 const NOW_EXAMPLES: &str = "\
 Examples:
@@ -71,7 +73,8 @@ enum Action {
     /// Verify the snapshots in a node's folder: their checksums, and that the service decodes them
     ///
     /// If a snapshot is damaged, the message names its file, and the exit code is 74. The export of
-    /// a database is not imported, so only its checksum is verified.
+    /// a database is not imported, so only its checksum is verified. The exit code is 78 if this
+    /// program has another service, an older version, or types that do not fit.
     #[command(after_help = VERIFY_EXAMPLES)]
     Verify(NodeOptions),
     /// Print the state as JSON, with every acknowledged command; requires an administrator's
@@ -175,10 +178,12 @@ fn list(node: &NodeOptions, output: &Output, verify: bool) -> anyhow::Result<Exi
     }
 }
 
-/// Decodes the snapshots of a node.
+/// Decodes the snapshots of a node, and checks that this program may continue the newest one.
 fn decode_all<S: StateMachine>(node: &NodeOptions) -> anyhow::Result<()> {
     let config = node.config()?;
-    for SnapshotReport { path, .. } in config.snapshots_in(&node.data_dir(&config), false)? {
+    let reports = config.snapshots_in(&node.data_dir(&config), false)?;
+    let newest = reports.iter().map(|report| report.end).max();
+    for SnapshotReport { path, end, .. } in reports {
         let unusable = |why: &str| {
             Fault::new(Exit::Disk, format!("{} cannot be decoded: {why}", path.display()))
         };
@@ -188,7 +193,19 @@ fn decode_all<S: StateMachine>(node: &NodeOptions) -> anyhow::Result<()> {
             file => file?,
         };
         let content = SnapshotContent::read(config.cluster.cluster, &mut file)?;
-        decode_state::<S>(&content.map_err(unusable)?.state).map_err(|error| unusable(&error.0))?;
+        let state = content.map_err(unusable)?.state;
+        let (runs, version) = service_of_snapshot(&state).map_err(|error| unusable(&error.0))?;
+        if runs != S::NAME {
+            return Err(InitError::OtherService { runs, program: S::NAME }.into());
+        }
+        if version > S::VERSION {
+            return Err(InitError::OldProgram { version, supports: S::VERSION }.into());
+        }
+        let replica = Replica::<S>::restore_verified(&state).map_err(|error| unusable(&error.0))?;
+        // The cluster may have changed its types since an older snapshot.
+        if Some(end) == newest {
+            require_fitting_types(&replica)?;
+        }
     }
     Ok(())
 }

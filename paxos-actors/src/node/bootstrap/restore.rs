@@ -149,7 +149,7 @@ impl FirstState {
             return Err(RestoreError("only one of the programs has a database".to_owned()).into());
         }
         if let Some(conflict) = replica.type_conflict() {
-            return Err(RestoreError(conflict).into());
+            return Err(InitError::Types(conflict));
         }
         let mut genesis = cluster.genesis.with_service(S::NAME, version);
         let old_lease = replica.lease().length.unwrap_or(replica.configurations().newest().1.lease);

@@ -198,8 +198,8 @@ fn conflict(old: &ServiceTypes, new: &ServiceTypes) -> Option<String> {
         (Encoding::SelfDescribing, Encoding::Compact) => Some(LACKS_ENCODING.to_owned()),
         (Encoding::Compact, Encoding::SelfDescribing) if old.version >= new.version => {
             Some(format!(
-                "version {} of the service has the compact encoding. Raise its `VERSION` to \
-                 switch to the self-describing one",
+                "version {} of the service has the compact encoding. Keep it with \
+                 `Encoding::Compact`, or raise `VERSION` to switch to the self-describing one",
                 old.version
             ))
         }

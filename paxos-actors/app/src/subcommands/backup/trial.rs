@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use paxos_actors::internal::{TrialFailure, try_import, uses_database};
+use paxos_actors::node::bootstrap::InitError;
 use paxos_core::internal::{Replica, VersionEnvelope, service_of_snapshot};
 use paxos_core::{FrameworkVersion, RestoreError, StateMachine};
 
@@ -32,7 +33,7 @@ pub(super) fn load<S: StateMachine>(
     } else if backup.content.export_offset.is_some() != uses_database::<S>() {
         "this program keeps its state in another kind of store".to_owned()
     } else {
-        decode_state::<S>(state).map_err(undecodable)?;
+        require_fitting_types(&Replica::<S>::restore_verified(state).map_err(undecodable)?)?;
         return import::<S>(backup, path, &std::env::temp_dir());
     };
     Ok(Some(undecoded(&why)))
@@ -55,6 +56,14 @@ pub(super) fn import<S: StateMachine>(
     }
 }
 
+/// Fails if a node would refuse to start with this program and this state.
+pub(crate) fn require_fitting_types<S: StateMachine>(replica: &Replica<S>) -> Result<(), Fault> {
+    match replica.type_conflict() {
+        Some(why) => Err(Fault::new(Exit::Configuration, InitError::Types(why).to_string())),
+        None => Ok(()),
+    }
+}
+
 fn undecoded(why: &str) -> String {
     format!("the state was not tested, only its checksum: {why}")
 }
@@ -64,7 +73,7 @@ fn warning(why: &str) -> String {
 }
 
 /// Decodes a state, unless it belongs to another service or to a newer version of it.
-pub(crate) fn decode_state<S: StateMachine>(state: &[u8]) -> Result<(), RestoreError> {
+pub(super) fn decode_state<S: StateMachine>(state: &[u8]) -> Result<(), RestoreError> {
     let (service, version) = service_of_snapshot(state)?;
     if service == S::NAME && version <= S::VERSION {
         Replica::<S>::restore_verified(state)?;
