@@ -4,7 +4,7 @@ use std::fmt::Write;
 use std::path::Path;
 use std::time::Duration;
 
-use paxos_core::internal::{HostedRoles, format_duration};
+use paxos_core::internal::{HostedRoles, format_duration, is_forming};
 use paxos_core::{Membership, NodeId};
 use paxos_net::internal::Codec;
 
@@ -37,21 +37,21 @@ pub fn draw(
     line("node", format!("{} of cluster {}", me.0, cluster.cluster));
     let hosted: Vec<_> = hosted.roles().map(|kind| kind.to_string()).collect();
     line("hosts", hosted.join(", "));
+    // An empty node begins with the founder as the only voter, whatever the cluster has become.
+    let knows_members = !is_forming(membership);
     for (node, address) in &cluster.nodes {
         let this = if *node == me { " (this node)" } else { "" };
-        let member = membership.members.get(node);
+        let member = membership.members.get(node).filter(|_| knows_members);
         let role = member.map(|member| format!(", {}", member.role)).unwrap_or_default();
         line("member", format!("{} at {address}{role}{this}", node.0));
     }
-    line(
-        "quorums",
-        format!(
-            "weight {} in phase 1 and {} in phase 2, of {} in total",
-            quorums.phase1(),
-            quorums.phase2(),
-            quorums.weight(&all)
-        ),
+    let weights = format!(
+        "weight {} in phase 1 and {} in phase 2, of {} in total",
+        quorums.phase1(),
+        quorums.phase2(),
+        quorums.weight(&all)
     );
+    line("quorums", if knows_members { weights } else { "not known yet: see `status`".to_owned() });
     line("window", format!("{} slots", membership.alpha));
     line("election", election.to_string());
     line("leases", leases(membership));

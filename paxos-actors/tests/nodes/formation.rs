@@ -144,6 +144,8 @@ async fn a_cluster_refuses_clients_and_starts_no_leader_task_until_all_peers_vot
     assert_eq!(finding.symptom, Symptom::Forming);
     assert_says(finding, &[&hosts.addresses[2]]);
     assert!(started.try_recv().is_err());
+    let graph = second.graph().borrow().clone();
+    assert!(graph.contains("not known yet") && !graph.contains(", learner (this"), "{graph}");
 
     idle.close().await;
     let third = hosts.spawn(2, 3).await;
