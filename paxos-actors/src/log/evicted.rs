@@ -54,8 +54,8 @@ impl EvictedLog {
         schedule.evict(self.memory_bytes, || self.logged());
     }
 
-    /// Removes nearly all values from the schedule of a starting node. In a running node, the roles
-    /// hold the same values, so they cost no further memory. A start reads a long log again.
+    /// Removes nearly all values from the schedule of a starting node. A running node shares these
+    /// values with its roles. A start reads them from the disk, so they would take further memory.
     pub(crate) fn evict_replayed(&self, schedule: &mut SnapshotSchedule) {
         schedule.evict(REPLAYED_BYTES, || self.logged().with_memory_up_to(REPLAYED_BYTES));
     }

@@ -28,7 +28,7 @@ impl LoggedSlots {
         LoggedSlots { ranges: Vec::new(), memory_bytes }
     }
 
-    /// Lowers the bytes of the newest values that stay in memory in any case.
+    /// Returns these slots with a memory limit of at most `bytes`, so that more values are evicted.
     #[must_use]
     pub fn with_memory_up_to(self, bytes: usize) -> Self {
         LoggedSlots { memory_bytes: self.memory_bytes.min(bytes), ..self }

@@ -178,7 +178,7 @@ fn list(node: &NodeOptions, output: &Output, verify: bool) -> anyhow::Result<Exi
     }
 }
 
-/// Decodes the snapshots of a node, and checks that this program may continue the newest one.
+/// Decodes the snapshots of a node, and checks that this program can start from the newest one.
 fn decode_all<S: StateMachine>(node: &NodeOptions) -> anyhow::Result<()> {
     let config = node.config()?;
     let reports = config.snapshots_in(&node.data_dir(&config), false)?;
