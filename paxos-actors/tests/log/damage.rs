@@ -68,7 +68,7 @@ fn open_damaged(disk: &MemoryDisk, what: &str) -> Result<Recovered, (String, u64
 }
 
 #[test]
-#[ignore = "slow: .ci/run 'long sweeps'"]
+#[ignore = "slow"]
 fn a_log_truncated_at_any_byte_is_a_prefix_or_refused() {
     for (machine, marked) in [false, true].into_iter().flat_map(both_formats) {
         let (disk, groups) = small_log(machine, marked);

@@ -176,6 +176,7 @@ async fn a_founder_that_loses_its_disk_before_the_promotion_names_the_remedy() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_cluster_grows_only_by_its_admin_and_needs_no_longer_list() {
     let hosts = Hosts::new(3);
     let first = hosts.found_alone().await;

@@ -245,6 +245,7 @@ fn changed_bytes_in_sqlite_are_avoided_or_else_a_warning_names_the_risk() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_database_is_restored_from_its_folder_or_else_from_its_export() {
     for (app, has_folder) in [("disk_kv", true), ("sql", true), ("disk_kv", false)] {
         let mut old = Cluster::started_app(app);

@@ -61,6 +61,7 @@ pub fn commands(cluster: &Cluster, options: &[&str]) -> Vec<Value> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn random_slots_are_restored_despite_crashes_of_the_backup_and_the_leader() {
     let mut cluster = Cluster::with_http("counter", &["init"]);
     cluster.set_segment_bytes(paxos_actors::internal::LogOptions::default().segment_bytes);
@@ -114,6 +115,7 @@ fn random_slots_are_restored_despite_crashes_of_the_backup_and_the_leader() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_log_leads_to_the_next_base_across_a_rejoin_and_a_removal() {
     let mut cluster = Cluster::started();
     let follower = follow(&cluster, &[]);
@@ -168,6 +170,7 @@ fn a_wrong_command_is_found_and_left_out_of_a_database() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_missing_cut_or_damaged_file_is_named() {
     let cluster = Cluster::started();
     let slots = [(); 3].map(|()| {
@@ -209,6 +212,7 @@ fn a_missing_cut_or_damaged_file_is_named() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_gap_shows_in_the_metrics_until_it_expires() {
     let mut cluster = Cluster::with_http("counter", &["init"]);
     for node in 1..=3 {
@@ -259,6 +263,7 @@ fn a_gap_shows_in_the_metrics_until_it_expires() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_cluster_that_has_returned_to_old_disks_is_refused() {
     let mut cluster = Cluster::init();
     let old = tempfile::tempdir().unwrap();

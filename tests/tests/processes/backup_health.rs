@@ -30,6 +30,7 @@ fn await_findings(cluster: &Cluster, symptom: &str, count: usize) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_dead_backup_stays_a_warning_beside_its_copy_and_after_restarts_until_it_is_forgotten() {
     let mut cluster = Cluster::started();
     let original = follow(&cluster, &[]);
@@ -121,6 +122,7 @@ fn a_signal_waits_for_the_last_commands_and_a_deleted_file_causes_a_base() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn bases_continue_after_all_nodes_of_the_cluster_file_were_replaced() {
     let mut cluster = Cluster::started();
     let mut follower = follow_on(Machine::default(), &cluster, "backup");

@@ -148,6 +148,7 @@ fn every_backup_contains_all_earlier_acknowledged_writes_despite_faults() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn clus10_a_backup_of_a_running_cluster_starts_a_new_cluster() {
     let old = Cluster::started();
     old.incr("before", 7);

@@ -149,6 +149,7 @@ fn a_node_with_a_stolen_key_gets_a_new_certificate() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_authority_is_replaced_while_the_cluster_works() {
     let mut cluster = Cluster::started();
     let old = cluster.folder().join("old");

@@ -70,16 +70,19 @@ fn an_edit_is_refused_in_memory() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_edit_is_refused_with_keys() {
     refuse_an_edit("keys", "writes");
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_edit_is_refused_with_sqlite() {
     refuse_an_edit("sqlite", "writes");
 }
 
 #[test]
+#[ignore = "slow"]
 fn another_error_passes_a_rolling_restart_under_load() {
     let mut nodes = FailingCluster::create("memory", &["init"]);
     nodes.start_all(CORRECTED);

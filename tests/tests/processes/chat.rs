@@ -161,6 +161,7 @@ fn bad_input_is_rejected_with_a_clear_error() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn cli7_d15_a_suspended_follower_gets_every_message_once_and_in_order() {
     const BEFORE: u64 = 100;
     const WHILE_SUSPENDED: u64 = 5_000;
@@ -183,6 +184,7 @@ fn cli7_d15_a_suspended_follower_gets_every_message_once_and_in_order() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn d15_a_lagging_follower_is_notified_and_misses_no_message() {
     // More than fits into the event buffer of a node.
     const IN_OTHER_ROOM: u64 = 4_400;

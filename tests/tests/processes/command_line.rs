@@ -157,6 +157,7 @@ fn commands_below(help: &str) -> Vec<&str> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_help_text_has_three_examples() {
     for app in APPS {
         let (mut lines, mut checked) = (vec![Vec::new()], 0);

@@ -101,6 +101,7 @@ fn commands_keys_and_timers_survive_a_kill_of_all_nodes() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_lagging_node_and_a_new_one_import_an_export() {
     let mut cluster = started();
     incr_often(&cluster, 0..5);

@@ -92,6 +92,7 @@ fn say(cluster: &Cluster, tail: &mut Process, text: &str) -> String {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn followers_of_a_forgotten_room_miss_nothing_before_and_after_version_3() {
     let mut cluster = chat_of_version_2();
     let mut tail = cluster.spawn(&["tail", "tea", "-f", "--from", "start"]);

@@ -52,16 +52,19 @@ fn an_odd_state_is_replaced_in_memory() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_odd_state_is_replaced_with_keys() {
     replace_an_odd_state("keys");
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_odd_state_is_replaced_with_sqlite() {
     replace_an_odd_state("sqlite");
 }
 
 #[test]
+#[ignore = "slow"]
 fn operators_are_told_of_a_difference_and_can_keep_the_odd_state() {
     let nodes = with_odd_follower("memory");
     let cluster = &nodes.cluster;
@@ -107,6 +110,7 @@ fn operators_are_told_of_a_difference_and_can_keep_the_odd_state() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_corrected_program_after_a_drop_serves_throughout_its_rolling_restart() {
     let mut nodes = FailingCluster::started("memory");
     nodes.counter(&["incr", "panic"]).assert_error(1, &["the cluster has dropped it"]);

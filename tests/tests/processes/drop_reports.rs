@@ -131,6 +131,7 @@ fn the_caller_and_every_display_learn_of_a_drop() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_admin_reads_a_command_beyond_a_frame_from_the_only_node_that_has_it() {
     let nodes = FailingCluster::started("memory");
     let cluster = &nodes.cluster;

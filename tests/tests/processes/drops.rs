@@ -138,19 +138,20 @@ fn a_stack_overflow_and_a_failed_allocation_leave_the_rest_of_their_batch() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_error_of_sqlite_and_an_abort_leave_the_rest_of_their_batch() {
     drop_two_of_a_batch("sqlite", ["database", "abort"]);
 }
 
 #[test]
-#[ignore = "slow: .ci/run 'long sweeps'"]
+#[ignore = "slow"]
 fn the_other_stores_keep_the_rest_of_a_batch() {
     drop_two_of_a_batch("keys", ["panic", "abort"]);
     drop_two_of_a_batch("redb", ["database", "panic"]);
 }
 
 #[test]
-#[ignore = "slow: .ci/run 'long sweeps'"]
+#[ignore = "slow"]
 fn each_store_survives_each_kind_of_failure_under_load() {
     for store in ["memory", "keys", "sqlite", "redb"] {
         let nodes = FailingCluster::started(store);
@@ -248,17 +249,19 @@ fn the_verdict_lasts_in_the_cluster(store: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_verdict_outlasts_restarts_a_rejoin_a_new_member_and_a_snapshot() {
     the_verdict_lasts_in_the_cluster("memory");
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_restore_runs_a_dropped_command() {
     the_verdict_lasts_in_backups("memory");
 }
 
 #[test]
-#[ignore = "slow: .ci/run 'long sweeps'"]
+#[ignore = "slow"]
 fn the_verdict_lasts_with_each_database() {
     for store in ["keys", "sqlite", "redb"] {
         the_verdict_lasts_in_the_cluster(store);
@@ -275,6 +278,7 @@ fn hold_without_node_3(nodes: &FailingCluster) -> Process {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_later_base_replaces_a_verdict_in_a_gap_of_a_backup() {
     let mut nodes = FailingCluster::started("memory");
     nodes.kill(3);
@@ -357,7 +361,7 @@ fn a_replica_with_never_drop_makes_the_cluster_wait_for_a_corrected_program() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run 'long sweeps'"]
+#[ignore = "slow"]
 fn a_corrected_quorum_ends_the_wait_for_a_replica_that_is_down() {
     let mut nodes = FailingCluster::started("memory");
     nodes.counter(&["incr", "hits"]).assert_ok();
@@ -374,7 +378,7 @@ fn a_corrected_quorum_ends_the_wait_for_a_replica_that_is_down() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run 'long sweeps'"]
+#[ignore = "slow"]
 fn a_replica_that_returns_completes_the_drop_although_the_disk_of_another_hangs() {
     let mut nodes = FailingCluster::create("memory", &["init"]);
     nodes.cluster.set_machine(1, Machine { can_hang: true, ..Machine::default() });

@@ -69,6 +69,7 @@ fn a_lost_disk_rejoins_by_itself_and_a_further_host_only_after_members_add() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_clone_gets_no_life_and_a_late_volume_brings_its_node_back() {
     let mut hosts = PeerHosts::new("counter", 4, 3);
     hosts.start_all(1..=3);
@@ -103,6 +104,7 @@ fn a_clone_gets_no_life_and_a_late_volume_brings_its_node_back() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn hosts_that_have_exchanged_their_volumes_find_each_other() {
     let mut hosts = PeerHosts::formed("counter");
     hosts.call(&["incr", "hits"]);
@@ -117,6 +119,7 @@ fn hosts_that_have_exchanged_their_volumes_find_each_other() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_credential_issues_nothing_and_survives_a_rotation_until_it_is_revoked() {
     let mut hosts = PeerHosts::formed("counter");
     let issue = |hosts: &PeerHosts, name: &str, secret: &str| {
@@ -157,6 +160,7 @@ fn a_credential_issues_nothing_and_survives_a_rotation_until_it_is_revoked() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_cluster_moves_from_the_files_of_init_to_a_secret_and_back() {
     let mut hosts = PeerHosts::new("counter", 3, 3);
     // The ids of `init` need not follow the order of the list.

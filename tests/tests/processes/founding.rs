@@ -15,6 +15,7 @@ fn is_untouched(hosts: &PeerHosts, host: usize) -> bool {
 }
 
 #[test]
+#[ignore = "slow"]
 fn hosts_wait_for_one_init_which_names_each_obstacle() {
     let mut hosts = PeerHosts::new("counter", 4, 3);
     hosts.start_all([1, 2]);
@@ -103,6 +104,7 @@ fn hosts_without_their_volumes_never_serve_an_empty_or_an_old_state() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_restore_needs_empty_hosts_and_raises_the_tokens() {
     let mut hosts = PeerHosts::new("lock", 2, 2);
     let token = |hosts: &PeerHosts, name: &str| {

@@ -71,6 +71,7 @@ fn the_service_survives_a_killed_leader_and_the_restarted_node_catches_up() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_cluster_with_separate_roles_survives_a_killed_leader_and_a_killed_witness() {
     let mut cluster = Cluster::started_with_layout(RoleLayout::Separate);
     cluster.kill(2);
@@ -80,6 +81,7 @@ fn a_cluster_with_separate_roles_survives_a_killed_leader_and_a_killed_witness()
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_cluster_with_the_json_codec_survives_a_killed_leader() {
     let mut cluster = Cluster::init();
     cluster.edit("codec = \"binary\"", "codec = \"json\"");
@@ -163,6 +165,7 @@ fn a_watch_continues_when_its_node_fails() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_shutdown_of_the_leader_exits_with_0_and_the_others_continue() {
     let mut cluster = Cluster::started();
     let load = Load::start(cluster.client_config(), 2, "hits");

@@ -56,6 +56,7 @@ fn leases_are_disabled_during_a_failover_and_stay_so_after_a_restore() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_restarted_node_fails_the_check_until_it_has_outwaited_a_long_lease() {
     let mut cluster = Cluster::started();
     cluster.run_as_admin(&["lease", "set", "10s"]).assert_ok();

@@ -28,7 +28,7 @@ fn ask(address: &str, path: &str) -> io::Result<String> {
 }
 
 #[test]
-#[ignore = "slow: .ci/run 'long sweeps'"]
+#[ignore = "slow"]
 fn a_long_statement_of_an_administrator_passes_the_probe_also_in_its_replay() {
     let folder = tempfile::tempdir().unwrap();
     let [address, http] = free_addresses(2).unwrap().try_into().unwrap();

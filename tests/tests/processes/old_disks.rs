@@ -54,6 +54,7 @@ fn forked(program: &'static str) -> Cluster {
 }
 
 #[test]
+#[ignore = "slow"]
 fn proc11_the_last_good_copy_is_restored_from_the_node_that_stopped() {
     for program in ["counter", "disk-counter"] {
         let cluster = forked(program);

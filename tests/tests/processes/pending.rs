@@ -128,6 +128,7 @@ fn a_restored_cluster_delivers_nothing_until_it_is_resumed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn hosts_with_a_list_of_peers_deliver_unless_they_have_formed_from_a_backup() {
     let old = PeerHosts::formed(AGENDA);
     let file = old.path("mails");

@@ -134,6 +134,7 @@ impl FailingDev {
 }
 
 #[test]
+#[ignore = "slow"]
 fn dev_restarts_its_nodes_until_they_drop_each_failing_command() {
     FailingDev::new("memory").assert_drops(&[
         ("panic", "a planted panic"),

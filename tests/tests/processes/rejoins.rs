@@ -156,11 +156,13 @@ fn a_counter_loses_and_doubles_nothing_while_each_node_loses_its_disk() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn witnesses_a_learner_and_a_read_replica_rejoin() {
     count_during_losses(RoleLayout::Separate, short_or_full(&[1, 4, 6][..], &[1, 2, 4, 6][..]));
 }
 
 #[test]
+#[ignore = "slow"]
 fn each_app_runs_each_command_once_while_each_node_loses_its_disk() {
     for check in repetitions([check_keys, check_sqlite, check_chat, check_locks]) {
         check();

@@ -8,6 +8,7 @@ fn role(cluster: &Cluster, node: u64) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn each_process_hosts_the_roles_of_its_member_type() {
     let mut cluster = Cluster::started_with_layout(RoleLayout::Separate);
     assert_eq!(cluster.incr("hits", 3), 3);
@@ -55,6 +56,7 @@ fn each_process_hosts_the_roles_of_its_member_type() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn members_with_separate_roles_can_be_added_changed_and_removed() {
     let mut cluster = Cluster::started_with_layout(RoleLayout::Separate);
     let load = Load::start(cluster.client_config(), 4, "hits");

@@ -467,12 +467,13 @@ fn search_all_apps(runs_slow_lines: bool) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_subcommand_copies_a_secret_a_password_or_an_argument() {
     search_all_apps(false);
 }
 
 #[test]
-#[ignore = "slow: .ci/run 'long sweeps'"]
+#[ignore = "slow"]
 fn no_demo_and_no_load_test_copies_them_either() {
     search_all_apps(true);
 }

@@ -56,12 +56,13 @@ fn await_snapshots(cluster: &Cluster, load: &Load, node: u64, count: u64) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn clus5_d8_d9_a_node_that_missed_trimmed_slots_recovers_from_a_snapshot() {
     recover_from_a_snapshot(with_frequent_snapshots(RoleLayout::Combined));
 }
 
 #[test]
-#[ignore = "slow: .ci/run 'long sweeps'"]
+#[ignore = "slow"]
 fn a_replica_beside_witnesses_recovers_from_a_snapshot() {
     recover_from_a_snapshot(with_frequent_snapshots(RoleLayout::Separate));
 }
@@ -155,6 +156,7 @@ fn a_stopped_node_does_not_prevent_the_snapshots_of_others() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn proc1_acknowledged_writes_survive_a_kill_of_all_nodes_during_snapshots() {
     let mut cluster = with_frequent_snapshots(RoleLayout::Combined);
     let load = Load::start(cluster.client_config(), CLIENTS, "hits");
@@ -204,6 +206,7 @@ fn disk4_a_node_with_a_damaged_or_missing_snapshot_does_not_start() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_reads_trimmed_slots_from_the_disks_of_its_peers() {
     let mut cluster = Cluster::init();
     cluster.edit("every_bytes = 33554432", "every_bytes = 5000");

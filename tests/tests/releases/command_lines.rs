@@ -9,7 +9,7 @@ use crate::sample_cluster::{SampleCluster, program_command};
 use crate::samples::{NEWEST, sample};
 
 #[test]
-#[ignore = "slow: .ci/run 'slow tests'"]
+#[ignore = "slow"]
 fn all_recorded_flags_and_values_are_accepted() {
     let is_accepted = |line: &str| {
         let (name, arguments) = line.split_once(' ').unwrap();

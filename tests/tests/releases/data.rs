@@ -42,7 +42,7 @@ fn counters_and_request_ids_are_kept() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run 'slow tests'"]
+#[ignore = "slow"]
 fn counters_and_request_ids_of_earlier_releases_are_kept() {
     releases().filter(is_earlier).for_each(assert_counters_are_kept);
 }
@@ -68,7 +68,7 @@ fn rejoined_members(cluster: &SampleCluster) -> Vec<u64> {
 }
 
 #[test]
-#[ignore = "slow: .ci/run 'slow tests'"]
+#[ignore = "slow"]
 fn locks_queues_and_tokens_are_kept() {
     for release in releases() {
         assert_opens(release, "lock", "list");
@@ -76,7 +76,7 @@ fn locks_queues_and_tokens_are_kept() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run 'slow tests'"]
+#[ignore = "slow"]
 fn chat_rooms_are_kept() {
     for release in releases() {
         let cluster = assert_opens(release, "chat", "rooms");
@@ -87,7 +87,7 @@ fn chat_rooms_are_kept() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run 'slow tests'"]
+#[ignore = "slow"]
 fn databases_and_their_backups_are_kept() {
     for release in releases_since_0_2() {
         let listing = r#"query {"Range":{"from":"","to":null,"limit":1000}}"#;
@@ -105,7 +105,7 @@ fn sql_databases_and_their_backups_are_kept() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run 'slow tests'"]
+#[ignore = "slow"]
 fn sql_databases_and_backups_of_earlier_releases_are_kept() {
     releases_since_0_3().filter(is_earlier).for_each(assert_sql_is_kept);
 }
@@ -123,7 +123,7 @@ fn continuous_backups_are_verified_listed_and_restored() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run 'slow tests'"]
+#[ignore = "slow"]
 fn continuous_backups_of_earlier_releases_are_verified_listed_and_restored() {
     releases_since_0_3().filter(is_earlier).for_each(assert_continuous_backups_are_kept);
 }
@@ -146,7 +146,7 @@ fn a_restored_cluster_keeps_its_first_number() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run 'slow tests'"]
+#[ignore = "slow"]
 fn restored_clusters_of_later_releases_keep_their_first_numbers() {
     releases_since_0_3().for_each(assert_first_number_is_kept);
 }
@@ -165,7 +165,7 @@ fn backups_are_restored() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run 'slow tests'"]
+#[ignore = "slow"]
 fn backups_of_the_other_releases_are_restored() {
     let others = releases().filter(|release| ![NEWEST, FIRST].contains(release));
     others.for_each(assert_backups_are_restored);
@@ -173,7 +173,7 @@ fn backups_of_the_other_releases_are_restored() {
 
 /// The sessions in these backups have long ttls, so each restored service waits for 60 s.
 #[test]
-#[ignore = "slow: .ci/run 'slow tests'"]
+#[ignore = "slow"]
 fn restored_lock_services_grant_after_their_wait() {
     let clusters: Vec<_> =
         releases().map(|release| (release, SampleCluster::restore(release, "lock"))).collect();

@@ -15,7 +15,7 @@ fn the_replica_keeps_the_rules_of_each_version() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run 'slow tests'"]
+#[ignore = "slow"]
 fn the_key_table_of_version_1_keeps_its_limit() {
     assert_replays::<Probe<true>>("full-table");
 }

@@ -14,7 +14,7 @@ const BEFORE_0_2: [&str; 2] = [FIRST, "056cc99"];
 /// The release that has recorded the logs for the old replay rules, and the converted backups.
 pub const RELEASE_0_5: &str = "96905ed";
 
-/// `cargo test` opens the samples of this release, and `.ci/run` also those of the earlier ones.
+/// `cargo test` opens the samples of this release, and the slow tests those of the earlier ones.
 pub const NEWEST: &str = RELEASES[RELEASES.len() - 1].0;
 
 /// Each release, and the checksum of its file `SHA256SUMS`.

@@ -97,7 +97,7 @@ fn a_plant_that_does_nothing_changes_no_run() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run 'long sweeps'"]
+#[ignore = "slow"]
 fn each_checker_detects_a_canary() {
     let quick = [
         ("one-vote-too-few", "agreement"),
@@ -131,7 +131,7 @@ fn each_checker_detects_a_canary() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run 'long sweeps'"]
+#[ignore = "slow"]
 fn checkers_detect_canaries_that_need_many_seeds() {
     assert_detected_by("campaigns-at-every-nack", "leadership");
     assert_detected_by("promises-despite-a-lease", "leases");
@@ -144,7 +144,7 @@ fn assert_detected_by(id: &str, checker: &str) {
 }
 
 #[test]
-#[ignore = "slow: .ci/run 'long sweeps'"]
+#[ignore = "slow"]
 fn the_nodes_report_what_differs_and_name_the_node() {
     for (id, part) in [
         ("chosen-values-differ", "chosen values"),
@@ -215,7 +215,7 @@ fn scenarios_of_canaries_pass_without_the_bugs() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run 'long sweeps'"]
+#[ignore = "slow"]
 fn plans_of_canaries_pass_without_the_bugs() {
     let mut plans: Vec<fn(Plan) -> Plan> = Vec::new();
     for canary in all() {

@@ -118,14 +118,14 @@ fn counters_with_a_timer_pass_the_check() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run 'long sweeps'"]
+#[ignore = "slow"]
 fn the_check_finds_data_that_is_committed_apart_from_its_position() {
     let check = check::<OnDisk<CommitsEachCommand>>().commands(|_, _| append("a", "x"));
     assert_eq!(check.seeds(0..9).steps(4).try_run().unwrap_err().kind, FindingKind::Commit);
 }
 
 #[test]
-#[ignore = "slow: .ci/run 'long sweeps'"]
+#[ignore = "slow"]
 fn the_check_finds_a_view_that_shows_later_commits() {
     let check = check::<OnDisk<LiveView>>().commands(|_, _| append("a", "x"));
     let finding = check.seeds(0..9).steps(4).try_run().unwrap_err();
@@ -138,7 +138,7 @@ fn each_increment_runs_once_under_faults() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run 'long sweeps'"]
+#[ignore = "slow"]
 fn each_increment_runs_once_in_more_seeds() {
     increment_under_faults(1..3);
 }

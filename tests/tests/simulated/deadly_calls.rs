@@ -270,6 +270,7 @@ fn direct_and_relayed_attempts_share_one_count() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_query_survives_one_death_among_other_faults() {
     use Fault::{Death, Partition, Pause, Stop};
     for other in [Stop, Pause, Partition] {

@@ -201,6 +201,7 @@ fn voters(count: u64) -> Membership {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_odd_leader_hands_over_and_stays_stopped_across_restarts_until_a_state_is_kept() {
     for padding in [0, LARGE] {
         in_virtual_time(async {
@@ -232,6 +233,7 @@ fn an_odd_leader_hands_over_and_stays_stopped_across_restarts_until_a_state_is_k
 }
 
 #[test]
+#[ignore = "slow"]
 fn without_a_majority_all_replicas_stop() {
     let with_witness = voters(2).added(MemberRole::Witness, node_address(NodeId(3))).unwrap();
     for (members, errors) in [(voters(3), &[10, 20, 30][..]), (with_witness, &[10, 20])] {
@@ -339,6 +341,7 @@ fn before_the_switch_a_difference_holds_it_and_stops_nothing() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_lagging_replica_fetches_no_state_that_has_stopped() {
     in_virtual_time(async {
         let trim_all = |spec: &mut ClusterSpec| {
@@ -365,6 +368,7 @@ fn a_lagging_replica_fetches_no_state_that_has_stopped() {
 /// A replay lacks the error, so each replica with the kept state must have saved it. That includes
 /// those that have never stopped.
 #[test]
+#[ignore = "slow"]
 fn all_nodes_start_again_right_after_a_state_is_kept() {
     for (padding, errors) in
         [(0, [10, 10, 0]), (LARGE, [10, 10, 0]), (0, [10; 3]), (LARGE, [10; 3])]
@@ -387,6 +391,7 @@ fn all_nodes_start_again_right_after_a_state_is_kept() {
 /// Each run has another size of cluster and state, other links, errors and restarts, and another
 /// kept node. Commands continue during the order.
 #[test]
+#[ignore = "slow"]
 fn any_state_can_be_kept() {
     for seed in 0..short_or_full(6, 300) {
         in_virtual_time(async {

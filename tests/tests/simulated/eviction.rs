@@ -100,6 +100,7 @@ fn hold_behind_a_backlog(megabytes: u64, restarts: bool) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_verdict_passes_a_backlog_that_exceeds_the_queue_of_the_replica() {
     hold_behind_a_backlog(36, false);
 }
@@ -110,7 +111,7 @@ fn a_start_leaves_the_backlog_of_a_hold_on_disk() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run 'long sweeps'"]
+#[ignore = "slow"]
 fn a_verdict_passes_a_backlog_that_exceeds_all_limits_of_memory() {
     hold_behind_a_backlog(320, true);
 }

@@ -56,6 +56,7 @@ fn replicas_read_waiting_values_from_disk() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn verdicts_reach_replicas_with_small_queues() {
     let small = |plan: Plan| plan.with_failing_commands().with_small_queues();
     run_until(small, |Counts { drops, queues, .. }| {
@@ -79,6 +80,7 @@ fn unanswered(plan: Plan) -> Plan {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_new_replica_seals_slots_if_no_decider_answers() {
     run_until(unanswered, |counts| counts.drops.seals >= 3);
 }

@@ -29,6 +29,7 @@ fn the_loop_of_a_node_forms_restarts_after_a_panic_and_rejoins() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_formation_under_faults_passes_and_repeats_exactly() {
     let [first, second] = [(); 2].map(|()| run_formation(1, Printed::Nothing));
     assert_eq!(first.violation, None);

@@ -24,7 +24,7 @@ static VALID_INPUTS: LazyLock<Vec<Vec<Vec<u8>>>> =
 
 proptest! {
     #[test]
-    #[ignore = "slow: .ci/run 'long sweeps'"]
+    #[ignore = "slow"]
     fn no_damaged_input_makes_a_parser_panic(
         damage in prop::collection::vec((any::<Index>(), any::<u8>()), 1..4),
         end in any::<Index>(),

@@ -13,7 +13,7 @@ use paxos_model::{
 const TINY: Configuration = Configuration::FLEXIBLE;
 
 #[test]
-#[ignore = "slow: .ci/run 'long sweeps'"]
+#[ignore = "slow"]
 fn the_roles_keep_all_rules_in_all_small_histories() {
     let crashes = Configuration { crashes: true, unsynced: 1, ..TINY };
     let learners = Configuration { learners: true, ..TINY };
@@ -101,7 +101,7 @@ fn leases(until: u64, restarts: u64, bug: LeaseBug) -> LeaseVerdict {
 }
 
 #[test]
-#[ignore = "slow: .ci/run 'long sweeps'"]
+#[ignore = "slow"]
 fn no_leases_overlap_in_any_small_history() {
     let LeaseVerdict { states, overlap, both } = leases(3, 0, LeaseBug::None);
     println!("{states} states");
@@ -111,7 +111,7 @@ fn no_leases_overlap_in_any_small_history() {
 /// The old leader knows only the old membership, and learns of the change at any time. Two time
 /// steps are enough to detect the planted bug. Four would mean six million states.
 #[test]
-#[ignore = "slow: .ci/run 'long sweeps'"]
+#[ignore = "slow"]
 fn no_leases_overlap_if_a_leader_lags_behind_a_membership_change() {
     let bug = LeaseBug::None;
     let model = Leases { until: 1, rounds: 1, restarts: 0, changed: true, bug };
@@ -121,7 +121,7 @@ fn no_leases_overlap_if_a_leader_lags_behind_a_membership_change() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run 'long sweeps'"]
+#[ignore = "slow"]
 fn every_planted_lease_bug_is_found() {
     for bug in [
         LeaseBug::NoRestartDelay,

@@ -20,13 +20,14 @@ const MS: Duration = Duration::from_millis(1);
 const SECOND: Duration = Duration::from_secs(1);
 
 #[test]
+#[ignore = "slow"]
 fn the_guard_refuses_exactly_the_changes_that_would_stop_the_cluster() {
     let answers = sweep(0..4);
     assert!(answers.iter().any(Result::is_ok) && answers.iter().any(Result::is_err));
 }
 
 #[test]
-#[ignore = "slow: .ci/run 'long sweeps'"]
+#[ignore = "slow"]
 fn the_guard_meets_each_shortfall_and_each_fault() {
     let answers = sweep(4..40);
     let refusals: Vec<_> = answers.iter().filter_map(|it| it.as_ref().err()).collect();

@@ -25,7 +25,7 @@ fn planned_steps_cause_short_outages_while_nodes_are_down_or_have_just_started()
 }
 
 #[test]
-#[ignore = "slow: .ci/run 'long sweeps'"]
+#[ignore = "slow"]
 fn planned_steps_cause_short_outages_in_300_seeds() {
     let counts = run_planned_steps(300);
     assert!(counts.planned_steps > 200 && counts.blocked_services > 10, "{counts:?}");
@@ -48,13 +48,13 @@ fn a_stall_during_the_shutdown_of_a_leader_adds_at_most_100_ms() {
 
 /// These stalls outlast the usual timeout of a campaign by far.
 #[test]
-#[ignore = "slow: .ci/run 'long sweeps'"]
+#[ignore = "slow"]
 fn a_stall_of_up_to_600_ms_does_not_end_the_campaign_of_a_successor() {
     shut_down_leaders(40, 600 * MS);
 }
 
 #[test]
-#[ignore = "slow: .ci/run 'long sweeps'"]
+#[ignore = "slow"]
 fn a_stall_adds_at_most_100_ms_in_200_shutdowns() {
     shut_down_leaders(200, 400 * MS);
 }

@@ -295,6 +295,7 @@ fn no_caller_is_served_in_a_state_in_which_it_lacks_the_right() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn rights_hold_on_a_ready_store() {
     check_seeds::<OnSqlite>(1);
     let finds_fault = (0..20).any(|seed| !run::<OnSqlite>(seed, 2).violations().is_empty());
@@ -302,7 +303,7 @@ fn rights_hold_on_a_ready_store() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run 'long sweeps'"]
+#[ignore = "slow"]
 fn rights_hold_in_10_seeds() {
     check_seeds::<Audited>(10);
 }

@@ -94,7 +94,7 @@ fn assert_every_command_runs<S: StateMachine>(
 }
 
 #[test]
-#[ignore = "slow: .ci/run 'long sweeps'"]
+#[ignore = "slow"]
 fn simulated_clients_send_every_command_of_each_service() {
     assert_every_command_runs::<CounterService>(Service::Counter, |command| {
         vec![CounterRequest::decode(command).unwrap().to_command()]
@@ -108,7 +108,7 @@ fn simulated_clients_send_every_command_of_each_service() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run 'long sweeps'"]
+#[ignore = "slow"]
 fn simulated_lock_clients_get_every_kind_of_reply() {
     let expected = "Opened Held Waiting Taken Renewed Released Closed Expired NotHolder NotYours \
                     HeldByOther Free OtherMode AlreadyStarted BadPeriod BadTimes Restored";
@@ -119,7 +119,7 @@ fn simulated_lock_clients_get_every_kind_of_reply() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run 'long sweeps'"]
+#[ignore = "slow"]
 fn followers_miss_no_message_of_a_forgotten_room() {
     for (version, situation) in
         [(2, Situation::FollowedRoomBeginsAgain), (3, Situation::ForgottenRoomContinues)]

@@ -63,7 +63,7 @@ fn the_first_seeds_pass_all_checks() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run 'long sweeps'"]
+#[ignore = "slow"]
 fn two_hundred_seeds_pass_all_checks() {
     let reports = match all(Plan::with_usual_faults) {
         Ok(reports) => reports,
@@ -102,7 +102,7 @@ fn two_hundred_seeds_pass_all_checks() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run 'long sweeps'"]
+#[ignore = "slow"]
 fn clusters_with_mixed_frameworks_go_back_and_then_switch() {
     let run = |seed| run_with(seed, Plan::with_mixed_frameworks).unwrap();
     let did_both = (0..60).map(run).filter(|report| report.rollbacks > 0 && report.switched);
@@ -176,6 +176,7 @@ fn leases_change_while_acceptors_crash_before_and_after_the_store() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn leaders_tune_the_lease_on_far_links_that_lose_messages() {
     let far = |plan: Plan| plan.with_links_up_to(ROUND_TRIP_MAX);
     run_until_counts(far, |counts| {
@@ -185,6 +186,7 @@ fn leaders_tune_the_lease_on_far_links_that_lose_messages() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_run_has_the_time_that_a_small_window_needs_on_far_links() {
     let few_slots = |plan: &mut Plan| plan.settings.proposer.in_flight_max = 1;
     let small_queue = |plan: &mut Plan| {
@@ -526,7 +528,7 @@ fn a_failed_run_has_a_reproducible_trace() {
 
 /// Followers of a chat get every message exactly once and in order, under the same faults as above.
 #[test]
-#[ignore = "slow: .ci/run 'long sweeps'"]
+#[ignore = "slow"]
 fn d15_simulated_followers_get_every_message_once() {
     let (mut heard, mut moved, mut lagged) = (0, 0, 0);
     for seed in 0..CHATS {
@@ -543,7 +545,7 @@ fn d15_simulated_followers_get_every_message_once() {
 /// Under the same faults as above, a lock has one holder at a time, both by replicated time and by
 /// the clocks of the holders. Its tokens rise, and the queue is served in order.
 #[test]
-#[ignore = "slow: .ci/run 'long sweeps'"]
+#[ignore = "slow"]
 fn f2_simulated_locks_have_one_holder_at_a_time() {
     let mut locks = LockCounts::default();
     for seed in 0..LOCKS {

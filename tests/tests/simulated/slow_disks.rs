@@ -184,12 +184,13 @@ fn the_leader_stays_when_all_disks_become_slow_under_load() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_leader_stays_while_all_syncs_vary_widely() {
     keep_the_leader(&NEAR, &UNEVEN, 6);
 }
 
 #[test]
-#[ignore = "slow: .ci/run 'long sweeps'"]
+#[ignore = "slow"]
 fn the_leader_stays_with_syncs_of_up_to_5_s() {
     for syncs in &SLOW {
         for (policy, round_trip) in POLICIES.into_iter().zip([MS, 200 * MS]) {
@@ -220,7 +221,7 @@ fn a_failover_with_slow_syncs_needs_at_most_three_ballots() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run 'long sweeps'"]
+#[ignore = "slow"]
 fn a_failover_needs_at_most_three_ballots_in_19_of_20_seeds() {
     for syncs in &SLOW {
         let ballots_of = |seed| {

@@ -154,7 +154,7 @@ fn relayed_reads_are_linearizable_under_faults() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run 'long sweeps'"]
+#[ignore = "slow"]
 fn relayed_reads_are_linearizable_with_many_seeds() {
     check_histories(2..40);
 }

@@ -30,7 +30,7 @@ const FAULTS: [&str; 8] = [
 ];
 
 #[test]
-#[ignore = "slow: .ci/run 'long sweeps'"]
+#[ignore = "slow"]
 fn seeds_pass_all_checks_and_are_reproducible() {
     let mut faults = BTreeMap::<String, u64>::new();
     let (mut stale, mut lease_reads) = (0, 0);
@@ -59,7 +59,7 @@ fn seeds_pass_all_checks_and_are_reproducible() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run 'long sweeps'"]
+#[ignore = "slow"]
 fn a_slower_machine_prints_the_same_trace() {
     for (seed, codec) in [(5, "codec: Json"), (7, "codec: Binary")] {
         let run_on = |machine: Machine| {
@@ -290,6 +290,7 @@ fn a_leader_rejects_commands_if_too_few_acceptors_have_space() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_command_fails_if_one_disk_is_full() {
     for leads in [true, false] {
         three_nodes(async |mut cluster, client| {

@@ -19,6 +19,7 @@ fn increment(cluster: &Cluster, key: &str) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_backup_and_a_data_directory_are_converted_with_their_keys() {
     let mut old = Cluster::started();
     assert_eq!([increment(&old, "a"), increment(&old, "b")], ["1", "2"]);

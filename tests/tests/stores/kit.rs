@@ -162,13 +162,13 @@ fn a_check_of_keys_needs_no_disk() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run 'long sweeps'"]
+#[ignore = "slow"]
 fn ten_seeds_pass_on_keys() {
     held_by::<OnKeys>("ada").seeds(0..10).run();
 }
 
 #[test]
-#[ignore = "slow: .ci/run 'long sweeps'"]
+#[ignore = "slow"]
 fn ten_seeds_pass_on_rows() {
     held_by::<OnRows>("ada").seeds(0..10).run();
 }

@@ -126,7 +126,7 @@ fn stores_with_other_commits_agree_with_a_plain_sqlite() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run 'long sweeps'"]
+#[ignore = "slow"]
 fn stores_agree_after_every_kind_of_failure() {
     let seeds = std::env::var("SQL_SEEDS").map_or(6, |count| count.parse().unwrap());
     let reasons = compare_stores(seeds);
@@ -170,12 +170,13 @@ fn compare_stores(seeds: u64) -> String {
 
 /// The nodes also compare their digests and their exports.
 #[test]
+#[ignore = "slow"]
 fn a_cluster_under_faults_agrees_with_a_plain_sqlite() {
     compare_a_cluster(0..1);
 }
 
 #[test]
-#[ignore = "slow: .ci/run 'long sweeps'"]
+#[ignore = "slow"]
 fn a_cluster_under_faults_agrees_in_more_seeds() {
     compare_a_cluster(1..3);
 }

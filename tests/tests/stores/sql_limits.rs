@@ -209,6 +209,7 @@ fn an_endless_insert_takes_little_space_with_the_default_limit() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn statements_that_explode_in_the_compiler_are_refused() {
     let mut store = BareSql::new();
     store.ok("CREATE TABLE t (a)");

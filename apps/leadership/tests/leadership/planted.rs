@@ -80,7 +80,7 @@ fn simulated_nodes_start_with_the_detector_of_a_user() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run 'long sweeps'"]
+#[ignore = "slow"]
 fn a_detector_that_misses_heartbeats_makes_more_mistakes() {
     let page = report(Fault::Forgetful, "--network one-rack");
     let (answers, _) = page.split_once("<h2>").unwrap();
@@ -90,7 +90,7 @@ fn a_detector_that_misses_heartbeats_makes_more_mistakes() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run 'long sweeps'"]
+#[ignore = "slow"]
 fn a_detector_that_suspects_no_peer_gets_warnings_and_does_not_win() {
     let page = report(Fault::Trusting, "--network one-rack");
     let (answers, _) = page.split_once("<h2>").unwrap();
@@ -105,7 +105,7 @@ fn a_detector_that_suspects_no_peer_gets_warnings_and_does_not_win() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run 'long sweeps'"]
+#[ignore = "slow"]
 fn a_step_of_the_curve_at_the_common_detection_time_names_no_loser() {
     let page = report(Fault::Hasty, "--rtt 2ms --jitter 0 --loss 30%");
     let (answers, _) = page.split_once("<h2>").unwrap();

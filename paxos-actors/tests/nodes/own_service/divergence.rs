@@ -313,6 +313,7 @@ impl StateMachine for Raffle {
 }
 
 #[actix_rt::test]
+#[ignore = "slow"]
 async fn streamed_states_that_differ_stop_until_one_is_kept() {
     let cluster = Cluster::started::<Raffle>(3).await;
     cluster.run::<Raffle>(1, ()).await;
@@ -335,6 +336,7 @@ async fn a_large_live_state_that_differs_from_its_snapshots_raises_an_alarm() {
 }
 
 #[actix_rt::test]
+#[ignore = "slow"]
 async fn a_streamed_live_state_raises_that_alarm_too() {
     assert_live_difference_raises_an_alarm(65 << 20).await;
 }

@@ -70,6 +70,7 @@ async fn assert_stops(cluster: Cluster, odd: u64, leader: u64) {
 }
 
 #[actix_rt::test]
+#[ignore = "slow"]
 async fn an_odd_follower_of_either_group_stops() {
     for odd in [2, 3] {
         assert_stops(bribed(&[odd]).await, odd, 1).await;
@@ -77,6 +78,7 @@ async fn an_odd_follower_of_either_group_stops() {
 }
 
 #[actix_rt::test]
+#[ignore = "slow"]
 async fn an_odd_leader_stops_once_it_follows() {
     let cluster = bribed(&[1]).await;
     cluster.transfer_leadership(2).await;

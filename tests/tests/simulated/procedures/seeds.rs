@@ -41,7 +41,7 @@ fn allowed_operations_keep_the_cluster_serving_and_safe_ones_are_allowed() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run 'long sweeps'"]
+#[ignore = "slow"]
 fn each_operation_is_allowed_and_refused_in_a_long_sweep() {
     let seeds = std::env::var("PROCEDURE_SEEDS").unwrap_or_else(|_| "4..60".to_owned());
     let (first, end) = seeds.split_once("..").unwrap();

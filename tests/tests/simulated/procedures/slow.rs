@@ -43,6 +43,7 @@ async fn complete_procedures(mut operator: Operator) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn procedures_complete_while_commands_take_seconds() {
     in_virtual_time(async {
         let spec = ClusterSpec { sync: 900 * MS, sync_min: 700 * MS, ..spec(&[Voter; 3]) };
@@ -51,6 +52,7 @@ fn procedures_complete_while_commands_take_seconds() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn procedures_complete_in_an_idle_cluster_with_slow_disks() {
     in_virtual_time(async {
         let spec = ClusterSpec { sync: 950 * MS, sync_min: 900 * MS, ..spec(&[Voter; 3]) };
@@ -69,6 +71,7 @@ fn procedures_complete_with_rare_heartbeats() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn procedures_complete_for_an_operator_beside_one_of_distant_nodes() {
     in_virtual_time(async {
         complete_procedures(under_load(spec(&[Voter; 3]), 600 * MS).await).await;

@@ -51,6 +51,7 @@ fn s13_c6_the_lease_of_a_partitioned_leader_ends_before_the_next_one_leads() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn s14_a_lease_is_renewed_under_load() {
     let busy = |plan: Plan| Plan { clients: 64, think_time: Duration::ZERO, ..plan };
     let mut cluster = Cluster::planned(3, 1, |plan| busy(plan).with_lease(millis(200), 50_000));

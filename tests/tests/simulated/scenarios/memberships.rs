@@ -20,7 +20,7 @@ fn clus1_the_membership_changes_during_partitions_crashes_and_pauses() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run 'long sweeps'"]
+#[ignore = "slow"]
 fn clus1_the_membership_changes_often_in_40_seeds() {
     let changes = count_changes_under_faults(0..40);
     assert!(changes > 100, "{changes} changes in 40 runs");

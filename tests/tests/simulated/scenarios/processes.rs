@@ -35,7 +35,7 @@ fn b14_two_rival_candidates_agree_on_a_leader() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run 'long sweeps'"]
+#[ignore = "slow"]
 fn b14_two_rival_candidates_agree_in_more_seeds() {
     start_rival_campaigns(1..5);
 }
@@ -65,7 +65,7 @@ fn b19_disk11_a_stalled_disk_or_a_pause_of_the_leader_causes_at_most_one_change(
 }
 
 #[test]
-#[ignore = "slow: .ci/run 'long sweeps'"]
+#[ignore = "slow"]
 fn b19_disk11_the_leader_changes_at_most_once_in_more_seeds() {
     stall_or_pause_the_leader(1..5);
 }
@@ -128,7 +128,7 @@ fn b22_pending_requests_are_answered_despite_changes_of_leader() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run 'long sweeps'"]
+#[ignore = "slow"]
 fn b22_pending_requests_are_answered_in_more_seeds() {
     change_leaders_under_load(1..4);
 }
@@ -165,7 +165,7 @@ fn proc2_a_leader_that_was_paused_steps_down_before_it_answers() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run 'long sweeps'"]
+#[ignore = "slow"]
 fn proc2_a_leader_that_was_paused_steps_down_in_another_seed() {
     pause_the_leader(1..2);
 }
@@ -211,7 +211,7 @@ fn proc2_the_leader_stays_if_all_nodes_were_paused_together() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run 'long sweeps'"]
+#[ignore = "slow"]
 fn proc6_a_leader_is_elected_soon_after_many_restarts() {
     for (seed, together) in [(1, true), (2, true), (3, false), (4, false)] {
         for mut cluster in clusters(3, seed..seed + 1) {

@@ -17,7 +17,7 @@ fn every_seed(change: impl Fn(Plan) -> Plan, check: impl Fn(&Report) -> Result<(
 }
 
 #[test]
-#[ignore = "slow: .ci/run 'long sweeps'"]
+#[ignore = "slow"]
 fn s22_delays_and_reordering_stop_no_progress() {
     every_seed(
         |plan| plan.with_usual_faults().only_reordering(),
@@ -31,7 +31,7 @@ fn s22_delays_and_reordering_stop_no_progress() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run 'long sweeps'"]
+#[ignore = "slow"]
 fn s22_a_node_with_heavy_message_loss_stops_no_progress_and_catches_up() {
     every_seed(
         |plan| plan.with_usual_faults().with_loss_to(NodeId(1), 600),
@@ -43,7 +43,7 @@ fn s22_a_node_with_heavy_message_loss_stops_no_progress_and_catches_up() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run 'long sweeps'"]
+#[ignore = "slow"]
 fn s22_an_unreachable_node_stops_no_progress() {
     every_seed(
         |plan| plan.with_usual_faults().with_loss_to(NodeId(2), 1000),

@@ -56,7 +56,7 @@ fn no_election_at_150_ms_with_loss_and_a_follower_down() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run 'long sweeps'"]
+#[ignore = "slow"]
 fn no_election_in_10_minutes_at_150_ms_with_loss_and_a_follower_down() {
     in_virtual_time(lossy_with_a_follower_down(600 * SECOND));
 }

@@ -48,7 +48,7 @@ fn links_are_up_within_10_round_trips_after_a_start_a_restart_and_partitions() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run 'long sweeps'"]
+#[ignore = "slow"]
 fn links_are_up_within_10_round_trips_at_every_distance() {
     for millis in [80, 90, 100, 120, 200, 250, 300, 450, 600] {
         in_virtual_time(start_restart_and_heal(millis * MS));

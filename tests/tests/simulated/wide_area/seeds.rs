@@ -10,7 +10,7 @@ fn expect_the_same_trace_twice(kind: PlanKind, seed: u64) {
 }
 
 #[test]
-#[ignore = "slow: .ci/run 'long sweeps'"]
+#[ignore = "slow"]
 fn seeds_on_wide_networks_pass_and_are_reproducible() {
     for seed in 0..3 {
         expect_the_same_trace_twice(PlanKind::Wide, seed);
@@ -19,7 +19,7 @@ fn seeds_on_wide_networks_pass_and_are_reproducible() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run 'long sweeps'"]
+#[ignore = "slow"]
 fn the_program_runs_seeds_on_wide_networks() {
     let mut command = assert_cmd::Command::cargo_bin("virtual").unwrap();
     command.args(["--wide", "--no-faults", "--seeds", "0..1"]);

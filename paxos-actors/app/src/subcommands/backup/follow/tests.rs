@@ -255,7 +255,7 @@ fn jumping_clocks_cost_no_slot_and_select_no_wrong_one() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run 'long sweeps'"]
+#[ignore = "slow"]
 fn jumping_clocks_in_many_runs() {
     sweep(10..1000);
 }
