@@ -1,7 +1,7 @@
 //! The HTML page of the report. It needs no other file, and has no script.
 
 use clap::ValueEnum;
-use maud::{DOCTYPE, Markup, PreEscaped, html};
+use maud::{DOCTYPE, Html, html};
 
 use super::answers::Answer;
 use super::figures::{CHANGES, STALL, suspicion_network};
@@ -21,7 +21,7 @@ pub fn render(
     study: &Study<'_>,
     answers: &[Answer],
     figures: &[String; 4],
-) -> anyhow::Result<Markup> {
+) -> anyhow::Result<Html> {
     Ok(html! {
         (DOCTYPE)
         html lang="en" {
@@ -29,7 +29,7 @@ pub fn render(
                 meta charset="utf-8";
                 meta name="viewport" content="width=device-width, initial-scale=1";
                 title { (TITLE) }
-                style { (PreEscaped(include_str!("page.css"))) }
+                style { (Html::from_already_escaped_const(include_str!("page.css"))) }
             }
             body {
                 h1 { (TITLE) }
@@ -44,7 +44,7 @@ pub fn render(
     })
 }
 
-fn violations(violations: &[String]) -> Markup {
+fn violations(violations: &[String]) -> Html {
     html! {
         @if !violations.is_empty() {
             p.alarm { (violations.len()) " runs failed a check. The numbers below leave them out." }
@@ -53,7 +53,7 @@ fn violations(violations: &[String]) -> Markup {
     }
 }
 
-fn answers_section(study: &Study<'_>, answers: &[Answer]) -> Markup {
+fn answers_section(study: &Study<'_>, answers: &[Answer]) -> Html {
     html! {
         p.note {
             "A policy is a failure detector and an order of campaigns. The policy heartbeat-random \
@@ -77,7 +77,7 @@ fn answers_section(study: &Study<'_>, answers: &[Answer]) -> Markup {
 fn figures_section(
     study: &Study<'_>,
     [mistakes, parts, distribution, suspicion]: &[String; 4],
-) -> Markup {
+) -> Html {
     let [begin, end, _] = CHANGES;
     html! {
         h2 { "Mistakes against detection time" }
@@ -88,16 +88,16 @@ fn figures_section(
              Curves coincide where the past says nothing about the next silence, as with \
              independent loss."
         }
-        .wide { (PreEscaped(mistakes)) }
+        .wide { (Html::from_already_escaped(mistakes.clone())) }
         h2 { "Parts of the outage" }
         p {
             "The mean times after a crash of the leader: until another node suspects it, until its \
              lease has expired, until a quorum agrees and elects another node, until the first \
              slot of that node is chosen, and until a client has an answer."
         }
-        .wide { (PreEscaped(parts)) }
+        .wide { (Html::from_already_escaped(parts.clone())) }
         h2 { "Distribution of outages" }
-        .wide { (PreEscaped(distribution)) }
+        .wide { (Html::from_already_escaped(distribution.clone())) }
         h2 { "Suspicion at a change of the network" }
         p {
             "One link of " (suspicion_network(study).network.name) ". From " (begin) " to " (end)
@@ -105,11 +105,11 @@ fn figures_section(
              shows each silence as a share of the limit that the detector had at that moment. \
              Above 1, the detector suspects a working peer."
         }
-        .wide { (PreEscaped(suspicion)) }
+        .wide { (Html::from_already_escaped(suspicion.clone())) }
     }
 }
 
-fn numbers_section(study: &Study<'_>) -> Markup {
+fn numbers_section(study: &Study<'_>) -> Html {
     let scenarios = &study.plan.scenarios;
     html! {
         h2 { "Numbers" }
@@ -135,7 +135,7 @@ fn numbers_section(study: &Study<'_>) -> Markup {
     }
 }
 
-fn checks_section(study: &Study<'_>) -> anyhow::Result<Markup> {
+fn checks_section(study: &Study<'_>) -> anyhow::Result<Html> {
     let losses = checks::mistakes_under_loss(study.plan.length)?;
     let real = real::compare(study)?;
     Ok(html! {
@@ -177,7 +177,7 @@ fn checks_section(study: &Study<'_>) -> anyhow::Result<Markup> {
     })
 }
 
-fn method_section(plan: &Plan) -> Markup {
+fn method_section(plan: &Plan) -> Html {
     let hours = rounded(plan.length.as_secs_f64() / 3600.0);
     html! {
         h2 { "Method" }
@@ -214,7 +214,7 @@ fn method_section(plan: &Plan) -> Markup {
     }
 }
 
-fn table(rows: &Table) -> Markup {
+fn table(rows: &Table) -> Html {
     html! {
         .wide {
             table {
