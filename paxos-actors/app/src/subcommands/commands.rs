@@ -137,7 +137,7 @@ const COMMAND_EXAMPLES: &str = r#"Examples:
 const QUERY_EXAMPLES: &str = r#"Examples:
   {app} query '{"VARIANT":{"FIELD":"VALUE"}}' --cluster dev/cluster.toml
   {app} query '"VARIANT"' --read stale
-  {app} query -o json"#;
+  {app} query - -o json < query.json"#;
 
 const PENDING_EXAMPLES: &str = "\
 Examples:
