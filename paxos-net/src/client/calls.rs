@@ -43,7 +43,7 @@ const GUARD_TIME: Duration = Duration::from_secs(2);
 const ATTEMPT_MAX: Duration = Duration::from_secs(30);
 
 /// A boxed future is compiled in this crate, any other one in every program that awaits it. That
-/// would take 10 s for each program.
+/// would slow the build of each program.
 pub(crate) type Boxed<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
 /// Returns when a wait ends. With an adaptive timeout, that time can move during the wait.

@@ -109,7 +109,7 @@ fn no_leases_overlap_in_any_small_history() {
 }
 
 /// The old leader knows only the old membership, and learns of the change at any time. Two time
-/// steps are enough to detect the planted bug. Four would mean six million states.
+/// steps are enough to detect the planted bug. Four would mean millions of states.
 #[test]
 #[ignore = "slow"]
 fn no_leases_overlap_if_a_leader_lags_behind_a_membership_change() {

@@ -560,7 +560,7 @@ fn f2_simulated_locks_have_one_holder_at_a_time() {
     assert!(expired > 300 && late > 400 && fenced > 20, "too few sessions expired: {locks:?}");
 }
 
-/// In this run, node 5 is added just before the end, and learns over 700 slots in 0.3 s.
+/// In this run, node 5 is added just before the end, and has many slots to learn.
 #[test]
 fn a_run_lasts_until_an_added_node_has_trimmed_its_log() {
     let report = run_with(7_027_952, |plan| {
