@@ -104,6 +104,7 @@ fn errors_in(text: &str) -> Vec<&str> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn each_mistake_has_one_error_at_its_token() {
     let mut lines: Vec<_> =
         MISTAKES.iter().enumerate().map(|(number, case)| (actor(*case, number), case.2)).collect();

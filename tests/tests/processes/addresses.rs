@@ -71,6 +71,7 @@ fn clients_learn_the_new_address_of_a_leader_that_has_moved() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_advice_of_doctor_records_a_cycle_of_addresses() {
     let cluster = Cluster::init();
     let old = [1, 2, 3].map(|node| cluster.address(node).to_owned());

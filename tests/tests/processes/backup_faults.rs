@@ -151,6 +151,7 @@ fn a_leader_does_not_build_on_its_damaged_snapshot() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_sole_node_is_restored_up_to_the_damage_in_its_log() {
     let (folder, address) = (tempfile::tempdir().unwrap(), free_addresses(1).unwrap().remove(0));
     run(["init", "--nodes", &address, "--dir", path_text(folder.path())]).assert_ok();

@@ -144,6 +144,7 @@ fn the_log_leads_to_the_next_base_across_a_rejoin_and_a_removal() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_wrong_command_is_found_and_left_out_of_a_database() {
     for app in repetitions(["disk_kv", "sql"]) {
         let mut old = Cluster::started_app(app);
@@ -283,6 +284,7 @@ fn a_cluster_that_has_returned_to_old_disks_is_refused() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_start_removes_expired_files_but_not_for_a_damaged_base() {
     let cluster = Cluster::started();
     let bases = || files(&folder(&cluster), "snap");

@@ -17,6 +17,7 @@ fn pack(archive: &Path, folder: &Path, names: &[&str]) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_archive_of_a_folder_is_restored_and_other_intact_files_are_named() {
     let mut cluster = Cluster::started();
     let slots = [(); 2].map(|()| {

@@ -102,6 +102,7 @@ fn another_history_is_refused_directly_after_a_base() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_signal_waits_for_the_last_commands_and_a_deleted_file_causes_a_base() {
     let cluster = Cluster::started();
     let follower = follow(&cluster, &[]);

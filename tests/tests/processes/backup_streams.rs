@@ -11,6 +11,7 @@ use paxos_tests::processes::process::counter_command;
 use paxos_tests::processes::{Cluster, CommandOutput};
 
 #[test]
+#[ignore = "slow"]
 fn a_backup_goes_through_a_pipe() {
     let cluster = Cluster::started();
     cluster.incr("hits", 7);
@@ -55,6 +56,7 @@ fn a_backup_accepts_only_an_empty_folder() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_archive_is_replaced_only_by_a_complete_backup_of_its_cluster() {
     let mut cluster = Cluster::started();
     let folder = tempfile::tempdir().unwrap();

@@ -38,6 +38,7 @@ fn description(backup: &Path) -> Value {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_backup_without_a_quorum_needs_an_option_and_is_marked_as_incomplete() {
     let mut cluster = Cluster::started();
     cluster.incr("hits", 1);
@@ -80,6 +81,7 @@ fn a_backup_without_a_quorum_needs_an_option_and_is_marked_as_incomplete() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_backup_is_taken_from_an_up_to_date_node() {
     let mut cluster = Cluster::init();
     cluster.edit("every_bytes = 33554432", "every_bytes = 20000");

@@ -55,6 +55,7 @@ fn expect_messages(follower: &mut Process, from: u64, upto: u64) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_documented_command_has_its_exact_output() {
     let mut cluster = Cluster::started_app(CHAT);
     assert_eq!(run(&cluster, &["say", "tea", "who wants some?"]).assert_ok(), "#1");

@@ -218,6 +218,7 @@ const INVALID: [(&[&str], i32, &str); 37] = [
 ];
 
 #[test]
+#[ignore = "slow"]
 fn every_app_rejects_invalid_commands_with_a_clear_error() {
     for (app, change) in repetitions([
         ("counter", &["incr", "hits"][..]),

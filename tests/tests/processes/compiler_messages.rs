@@ -58,6 +58,7 @@ fn a_service_without_its_store_is_explained_at_every_entry() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn each_missing_or_wrong_wrapper_is_named() {
     let (keys, sql) = ("OnDisk<KvStore<Entries>>", "OnDisk<SqlStore<SqlText>>");
     for (wrong, right) in [

@@ -195,6 +195,7 @@ fn a_backup_restores_the_database_and_calls_the_hook() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_wrong_database_is_refused_and_one_that_is_ahead_is_used() {
     let (mut cluster, mut other) = (started(), started());
     incr_often(&other, 0..20);

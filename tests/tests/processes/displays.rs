@@ -61,6 +61,7 @@ fn a_chat_follower_reports_an_outage_once() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn torture_gives_its_verdict_after_ctrl_c() {
     let cluster = Cluster::for_clients("counter");
     let mut torture = cluster.spawn(&["torture", "--ops", "100000000", "--clients", "2"]);

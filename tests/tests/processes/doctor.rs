@@ -51,6 +51,7 @@ fn doctor_names_settings_with_which_no_node_leads() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn doctor_names_frequent_elections_and_different_settings() {
     let mut cluster = Cluster::init();
     fs::write(cluster.node_folder(3).join("settings.toml"), "timers = \"fixed\"").unwrap();

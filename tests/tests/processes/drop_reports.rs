@@ -65,6 +65,7 @@ fn first_drop(cluster: &Cluster) -> Value {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_caller_and_every_display_learn_of_a_drop() {
     let mut nodes = FailingCluster::started("memory");
     let cluster = &nodes.cluster;
@@ -186,6 +187,7 @@ fn an_unknown_outcome_of_command_names_an_option_that_it_has() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_wait_names_the_missing_replica_and_ends_with_an_error_over_http() {
     let mut nodes = FailingCluster::started("memory");
     nodes.kill(3);

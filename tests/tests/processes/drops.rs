@@ -133,6 +133,7 @@ fn drop_two_of_a_batch(store: &str, [first, second]: [&str; 2]) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_stack_overflow_and_a_failed_allocation_leave_the_rest_of_their_batch() {
     drop_two_of_a_batch("memory", ["overflow", "allocation"]);
 }

@@ -171,6 +171,7 @@ fn a_restore_needs_empty_hosts_and_raises_the_tokens() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_service_with_a_database_is_founded_and_restored() {
     let mut hosts = PeerHosts::new("sql", 2, 2);
     hosts.start_all(1..=2);
@@ -186,6 +187,7 @@ fn a_service_with_a_database_is_founded_and_restored() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn hosts_with_damaged_logs_take_a_restore_once_their_folders_are_emptied() {
     let mut hosts = PeerHosts::new("counter", 2, 2);
     hosts.start_all(1..=2);

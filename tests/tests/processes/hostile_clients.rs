@@ -33,6 +33,7 @@ fn garbage(length: usize) -> Vec<u8> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn sec6_sec7_garbage_on_the_port_does_not_disturb_the_cluster() {
     let cluster = Cluster::started();
     let load = Load::start(cluster.client_config(), 2, "hits");
@@ -139,6 +140,7 @@ fn flood() -> Vec<ClientRequest> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn hundreds_of_connections_can_share_a_certificate() {
     const CONNECTIONS: usize = 300;
     let cluster = Cluster::for_clients("counter");

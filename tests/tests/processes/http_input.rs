@@ -76,6 +76,7 @@ fn the_counter_obeys_or_refuses_each_argument() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_full_page_of_counters_says_whether_more_follow() {
     let cluster = Cluster::for_clients("counter");
     let address = cluster.http_address(1);

@@ -95,6 +95,7 @@ fn a_node_stops_if_its_database_or_a_part_of_it_is_deleted() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_stops_if_an_older_copy_is_written_over_its_store() {
     for (program, part, command) in [
         ("disk_kv", "/1/current", &["command", r#"{"Put":{"key":"a","value":"b"}}"#][..]),

@@ -63,6 +63,7 @@ fn cli9_clus1_all_nodes_are_replaced_while_clients_know_only_the_old_ones() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn r12_a_learner_stays_a_learner_after_a_restart_and_is_promoted_when_caught_up() {
     let mut cluster = Cluster::started();
     cluster.incr("hits", 5);

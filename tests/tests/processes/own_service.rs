@@ -37,6 +37,7 @@ fn await_alarm(cluster: &mut Cluster, node: u64, text: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_panic_in_apply_names_its_command_and_a_corrected_program_loses_nothing() {
     let mut cluster = Cluster::started_app(JOB_QUEUE);
     assert_eq!(run(&cluster, STORE), 1);

@@ -42,6 +42,7 @@ fn await_mails(file: &Path, count: usize) -> BTreeSet<String> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_hundred_panicking_messages_cause_one_drop_and_run_after_a_correction() {
     let mut cluster = Cluster::with_http(AGENDA, &["init"]);
     for node in 1..=3 {

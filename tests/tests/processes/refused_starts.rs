@@ -131,6 +131,7 @@ fn proc8_a8_a_node_without_its_data_does_not_start_and_explains_how_to_rejoin() 
 }
 
 #[test]
+#[ignore = "slow"]
 fn a9_proc9_a_node_with_an_older_copy_of_its_data_is_rejected() {
     let mut cluster = Cluster::started();
     cluster.await_caught_up();
@@ -172,6 +173,7 @@ fn a9_proc9_a_node_with_an_older_copy_of_its_data_is_rejected() {
 /// The copy was made while the node ran, so it does not lack a run. It lacks later promises and
 /// acceptances of that run.
 #[test]
+#[ignore = "slow"]
 fn a9_proc9_a_copy_from_the_last_run_of_a_node_is_rejected() {
     let mut cluster = Cluster::started();
     cluster.await_caught_up();

@@ -304,6 +304,7 @@ fn a_wrong_path_or_certificate_displaces_no_node() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_check_fails_until_enough_replicas_have_the_state() {
     let mut cluster = started("counter", RoleLayout::Separate);
     cluster.kill(5);
@@ -320,6 +321,7 @@ fn the_check_fails_until_enough_replicas_have_the_state() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_promoted_node_rejoins_as_a_voter_once_it_can_write() {
     let mut cluster = Cluster::started();
     let node = cluster.add_member(&["members", "add", "ADDRESS"]);

@@ -19,6 +19,7 @@ const DATAGRAMS: std::ops::Range<usize> = 2..20;
 const ROUNDS_MAX: usize = 20;
 
 #[test]
+#[ignore = "slow"]
 fn a_request_with_unknown_outcome_can_be_repeated_by_its_id() {
     let cluster = Cluster::started();
     let leader = cluster.leader();

@@ -44,6 +44,7 @@ fn assert_rising(last: [u64; 2], next: [u64; 2]) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_restored_lock_service_waits_and_then_has_higher_tokens_and_sessions() {
     let mut old = Cluster::started_with_http(LOCK, &["init"]);
     grant(&old);

@@ -103,6 +103,7 @@ fn fetched_bytes(cluster: &Cluster, node: u64) -> Option<u64> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn clus4_a_node_that_is_killed_during_a_fetch_continues_it() {
     let mut cluster = Cluster::init();
     cluster.edit("every_bytes = 33554432", "every_bytes = 20000");

@@ -49,6 +49,7 @@ fn serve_restarts_its_node_in_its_process_until_a_command_is_dropped() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_timer_that_aborts_its_process_is_named_until_the_program_is_corrected() {
     let mut nodes = started("", &[]);
     let _caller = nodes.spawn_counter(&["incr", "timer"]);

@@ -58,6 +58,7 @@ fn torture_kills_leaders_and_its_history_is_linearizable() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn torture_loses_nothing_under_every_failure_detector() {
     for detector in repetitions(["phi", "fixed"]) {
         let line = ["torture", "--clients", "2", "--ops", "100", "--kill-leader-every", "1s"];

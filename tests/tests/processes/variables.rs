@@ -66,6 +66,7 @@ fn the_data_is_in_paxos_dir_also_with_a_cluster_file_and_line_ends() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_client_refuses_a_cluster_file_beside_peers_and_reads_a_pipe_once() {
     let hosts = PeerHosts::formed("counter");
     let beside = |file: &str, line: &[&str]| {

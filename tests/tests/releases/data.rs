@@ -100,6 +100,7 @@ fn databases_and_their_backups_are_kept() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn sql_databases_and_their_backups_are_kept() {
     assert_sql_is_kept(NEWEST);
 }

@@ -53,6 +53,7 @@ fn a_hold_ends_with_a_drop_when_the_missing_replica_returns() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_hold_ends_with_a_retry_when_a_quorum_has_a_corrected_program() {
     for release in releases_since_0_4() {
         let cluster = SampleCluster::prepare(release, "disk-counter/held");

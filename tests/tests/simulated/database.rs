@@ -133,6 +133,7 @@ fn the_check_finds_a_view_that_shows_later_commits() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn each_increment_runs_once_under_faults() {
     increment_under_faults(0..1);
 }

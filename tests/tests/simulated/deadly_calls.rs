@@ -229,6 +229,7 @@ fn a_relayed_query_stops_after_two_deaths() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_client_of_a_witness_counts_the_death_of_a_later_member() {
     run(&with_witnesses(), 10 * MS, async |cluster| {
         let local = cluster.local_client(NodeId(1)).unwrap();

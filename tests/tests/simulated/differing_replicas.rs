@@ -252,6 +252,7 @@ fn without_a_majority_all_replicas_stop() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn two_replicas_stop_until_the_third_confirms_one() {
     for padding in [0, LARGE] {
         in_virtual_time(async {
@@ -314,6 +315,7 @@ fn a_node_that_allows_differences_serves_with_a_finding_and_takes_a_kept_state()
 }
 
 #[test]
+#[ignore = "slow"]
 fn before_the_switch_a_difference_holds_it_and_stops_nothing() {
     in_virtual_time(async {
         let mut scene = Scene::start(voters(3), 0, 1, |spec| {

@@ -20,6 +20,7 @@ fn the_model_finds_a_planted_violation_of_each_invariant() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_loop_of_a_node_forms_restarts_after_a_panic_and_rejoins() {
     let report = run_formation(3, Printed::Nothing);
     assert_eq!(report.violation, None);

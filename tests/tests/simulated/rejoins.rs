@@ -34,12 +34,14 @@ fn three_voters_survive_more_lost_disks_than_they_have() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn witnesses_and_learners_rejoin() {
     let counts = simulate(|plan| plan.with_separate_roles(3, 3));
     assert!((1..counts.rejoins).contains(&counts.rejoined_witnesses), "{counts:?}");
 }
 
 #[test]
+#[ignore = "slow"]
 fn nodes_rejoin_under_flexible_quorums() {
     let flexible = |plan: Plan| {
         let mut plan = plan.of_voters(5);

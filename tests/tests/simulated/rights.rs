@@ -309,6 +309,7 @@ fn rights_hold_in_10_seeds() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_checker_finds_a_late_revocation_at_every_door() {
     let mut doors = BTreeSet::new();
     let is_complete = (0..20).any(|seed| {

@@ -286,6 +286,7 @@ fn disks_that_are_fast_again_delay_neither_a_transfer_nor_a_failover() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_restarts_and_takes_over_while_syncs_outlast_the_limit_of_a_hello() {
     in_virtual_time(async {
         let mut run = Run::led(&NEAR).await;

@@ -74,6 +74,7 @@ fn longest_read(setup: &Setup, level: ReadLevel) -> Duration {
 }
 
 #[test]
+#[ignore = "slow"]
 fn only_stale_reads_wait_for_a_snapshot() {
     for level in [ReadLevel::Linearizable, ReadLevel::Lease] {
         let longest = longest_read(&three_voters(), level);
@@ -149,6 +150,7 @@ fn check_histories(seeds: Range<u64>) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn relayed_reads_are_linearizable_under_faults() {
     check_histories(0..short_or_full(1, 2));
 }

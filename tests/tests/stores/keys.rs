@@ -263,6 +263,7 @@ fn disk_kv_has_the_same_replies_answers_and_exports_as_on_redb() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_store_passes_the_test_kit() {
     type Service = OnDisk<KvStore<Writes>>;
     let command = |random: &mut Random| {

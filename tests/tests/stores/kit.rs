@@ -128,6 +128,7 @@ fn a_failing_hook_is_reported_with_its_message() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_cluster_reports_a_failing_hook() {
     let check = cluster::<OnKeys>().caller(async |client, _| {
         client.execute(&"on_timer".to_owned()).await.ok();

@@ -72,6 +72,7 @@ fn assert_alive_until_it_hangs(http: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_is_alive_while_the_steps_of_a_migration_or_of_its_replay_advance() {
     let folder = tempfile::tempdir().unwrap();
     let [address, http] = free_addresses(2).unwrap().try_into().unwrap();

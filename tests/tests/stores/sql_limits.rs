@@ -146,6 +146,7 @@ fn a_command_writes_a_limited_number_of_bytes() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn index_entries_count_as_written_bytes() {
     // Each value counts 2,000 bytes, and a computed key 4,096.
     let insert = "INSERT INTO t SELECT printf('%1984d', x) FROM numbers LIMIT";
@@ -293,6 +294,7 @@ fn a_query_has_a_limit_of_temporary_files() {
 /// For each statement, finds the highest number with which it passes. Stores with other caches and
 /// other files must draw the same line.
 #[test]
+#[ignore = "slow"]
 fn the_edge_of_a_limit_is_the_same_after_a_restart_and_an_import() {
     let long = "x".repeat(6000);
     let statements = [

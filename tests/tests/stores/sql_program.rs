@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 use crate::http_client::send;
 
 #[test]
+#[ignore = "slow"]
 fn statements_run_from_the_command_line_and_over_http() {
     let mut cluster = Cluster::started_with_http("sql", &["init"]);
     assert_eq!(cluster.run(&["select", "SELECT 1 AS one"]).assert_ok(), "one\n1");

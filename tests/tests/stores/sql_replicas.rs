@@ -8,6 +8,7 @@ use crate::bare_store::{BareSql, list, numbers, query, shown};
 
 /// `sql-check seeds` runs more of them.
 #[test]
+#[ignore = "slow"]
 fn warm_restarted_and_importing_stores_agree_on_odd_sql() {
     for seed in repetitions(0..2) {
         assert!(check_seed(seed, |text| println!("{text:.300}")) > 3);

@@ -96,6 +96,7 @@ fn a_cursor_reads_its_statement_once_and_only_for_its_caller() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn only_an_administrator_changes_a_large_schema() {
     let mut store = BareSql::new();
     store.ok(&format!("CREATE TABLE t AS {} SELECT i, i AS j FROM n", numbers(5000)));

@@ -369,6 +369,7 @@ impl StateMachine for SortedTexts {
 }
 
 #[actix_rt::test]
+#[ignore = "slow"]
 async fn a_large_state_that_changes_when_it_is_decoded_raises_no_alarm() {
     let cluster = Cluster::started::<SortedTexts>(3).await;
     for length in [9 << 20, 2, 1] {

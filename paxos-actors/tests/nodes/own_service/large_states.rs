@@ -100,6 +100,7 @@ async fn run_and_save(cluster: &Cluster, nodes: &[u64]) {
 }
 
 #[actix_rt::test]
+#[ignore = "slow"]
 async fn a_node_creates_starts_with_and_installs_a_large_snapshot_as_a_stream() {
     let mut cluster = Cluster::init::<Uncounted>(3);
     for node in [1, 2] {

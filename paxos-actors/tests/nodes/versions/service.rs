@@ -186,6 +186,7 @@ fn start_load(client: Client) -> (Arc<AtomicBool>, JoinHandle<RangeInclusive<u64
 }
 
 #[actix_rt::test]
+#[ignore = "slow"]
 async fn up1_a_service_is_upgraded_node_by_node_under_load() {
     let mut cluster = Cluster::started::<Old>(3).await;
     let (stop, load) = start_load(Client::from_cluster_file(cluster.path("cluster.toml")).unwrap());

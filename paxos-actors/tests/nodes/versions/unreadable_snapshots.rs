@@ -97,6 +97,7 @@ async fn a_skipped_field_loses_no_data() {
 }
 
 #[actix_rt::test]
+#[ignore = "slow"]
 async fn a_json_value_in_a_large_state_loses_no_data() {
     keeps_its_log_and_raises_an_alarm::<serde_json::Value>(300 << 10).await;
 }

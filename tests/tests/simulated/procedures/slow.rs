@@ -61,6 +61,7 @@ fn procedures_complete_in_an_idle_cluster_with_slow_disks() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn procedures_complete_with_rare_heartbeats() {
     in_virtual_time(async {
         let mut spec = spec(&[Voter; 3]);

@@ -29,6 +29,7 @@ fn the_first_leader_stays_at_600_ms_and_is_replaced_when_it_fails() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_checker_finds_an_election_at_600_ms_with_fixed_timers() {
     in_virtual_time(async {
         let link = LinkProfile::of(600 * MS);

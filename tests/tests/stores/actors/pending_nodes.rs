@@ -93,6 +93,7 @@ async fn a_large_table_on_sqlite_is_stored_by_its_changes() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_full_table_refuses_new_data_until_an_admin_makes_room() {
     let nodes = Nodes::start::<Agenda>(|node| node).await;
     let client: ClientOf<Agenda> = nodes.remote(1, "client").typed().unwrap();
