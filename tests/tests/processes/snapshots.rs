@@ -219,7 +219,10 @@ fn a_node_reads_trimmed_slots_from_the_disks_of_its_peers() {
     }
     let load = Load::start(cluster.client_config(), CLIENTS, "hits");
     let retained = |node| files(&cluster, node, "", "-16384.tmp").len();
-    until("segments are retained", || (retained(1).min(retained(2)) >= 3).then_some(()));
+    until("segments are retained", || {
+        load.await_more(1);
+        (retained(1).min(retained(2)) >= 3).then_some(())
+    });
     cluster.start(3);
     let acknowledged = load.stop();
     cluster.await_caught_up();
