@@ -25,6 +25,8 @@ pub(super) struct Frameworks {
     pub(super) switch: Slot,
     /// Whether a replica has applied the switch to the latest version.
     pub(super) is_latest: bool,
+    /// The slot of the switch to version 5, after which lock tokens may follow the date.
+    dated_after: Option<Slot>,
 }
 
 impl Plan {
@@ -86,6 +88,9 @@ impl World<'_> {
             self.frameworks.switched = true;
             self.frameworks.switch = slot;
         }
+        if version >= FrameworkVersion::V5 {
+            self.frameworks.dated_after.get_or_insert(slot);
+        }
         self.frameworks.is_latest |= version == FrameworkVersion::LATEST;
         match self.old_member().filter(|_| version > self.plan.framework) {
             Some(old) => {
@@ -100,6 +105,11 @@ impl World<'_> {
         let version = self.agreement.memberships().at(slot).service_version;
         let has_switched = self.frameworks.switched && slot > self.frameworks.switch;
         if has_switched { version } else { version.min(2) }
+    }
+
+    /// Whether the numbers of the lock service follow the date in an applied slot.
+    pub(super) fn has_dated_locks(&self, slot: Slot) -> bool {
+        self.rules_in(slot) >= 5 && self.frameworks.dated_after.is_some_and(|switch| slot > switch)
     }
 
     /// Whether all members have stored the switch.

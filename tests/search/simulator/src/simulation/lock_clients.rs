@@ -276,7 +276,7 @@ impl World<'_> {
         }
         let version = self.rules_in(slot);
         let mut result = SlotResult { version, ..SlotResult::default() };
-        if self.agreement.memberships().at(slot).service_version >= 5 {
+        if self.has_dated_locks(slot) {
             result.date_number = date.map_or(0, |date| date_for_locks(date).as_micros() as u64);
         }
         if let Value::Commands(batch) = value {
