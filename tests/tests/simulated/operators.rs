@@ -179,7 +179,7 @@ impl OperatedCluster {
         }
         let role = self.members.members[&node].role;
         let others = self.cluster.nodes().into_iter().filter(|other| *other != node);
-        match self.random.below(6) {
+        match self.random.below(8) {
             0 => self.cluster.stall_disk(node, 3600 * SECOND),
             1 => {
                 // The segments that the log has prepared must fill too.
@@ -191,7 +191,7 @@ impl OperatedCluster {
             }
             2 => others.for_each(|other| self.cluster.cut(other, node)),
             3 => others.for_each(|other| self.cluster.cut(node, other)),
-            4 if role.learns() => {
+            4..=6 if role.learns() => {
                 // These links carry heartbeats, but need minutes for the following command.
                 let bottleneck = Some(Bottleneck { bits_per_second: 64_000, queue: SECOND });
                 let slow = LinkProfile { round_trip: MS, bottleneck, ..LinkProfile::default() };
